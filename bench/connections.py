@@ -20,6 +20,7 @@ from bench.setting import count_rounds, median_ratio, print_row, running
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from support.clusters import Cluster
+from support.talks import ADDRESSES
 
 PORT = 8000
 GOAL = 1.3
@@ -38,7 +39,8 @@ def tell(*_):
 signal.signal(signal.SIGUSR1, tell)
 lines = []
 if len(sys.argv) > 2:
-    server = socket.create_server(("", int(sys.argv[2])))
+    port = int(sys.argv[2])
+    server = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
     lines.append(server)
 print(os.getpid(), flush=True)
 last = time.time()
@@ -57,7 +59,12 @@ while True:
 # Asks all the time; at each line of input it says the longest wait since the last one.
 ASK = """
 import select, socket, sys, time
-line = socket.create_connection((sys.argv[1], int(sys.argv[2])))
+for _ in range(100):  # the director knows of the port after a second
+    try:
+        line = socket.create_connection((sys.argv[1], int(sys.argv[2])))
+        break
+    except ConnectionRefusedError:
+        time.sleep(0.1)
 longest = 0.0
 while True:
     if select.select([sys.stdin], [], [], 0.001)[0]:
@@ -109,12 +116,14 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=10)
     args = parser.parse_args()
     figures: dict[str, list[float]] = {"without a connection": []}
-    with running(3) as cluster:
+    with running(3, *(f"--address={one}" for one in ADDRESSES)) as cluster:
         told = "/var/tmp/stood"
         alone, server = start(cluster, told), start(cluster, f"{told}2", str(PORT))
         clients = {
             "client by the cluster's address": Client(cluster, 3, CLUSTER_ADDRESS),
+            "client by its IPv6 address": Client(cluster, 3, ADDRESSES[1]),
             "client by 127.0.0.1": Client(cluster, 1, "127.0.0.1"),
+            "client by ::1": Client(cluster, 1, "::1"),
         }
         figures |= {name: [] for name in clients}
         for _ in count_rounds(args.rounds):

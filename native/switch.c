@@ -619,24 +619,34 @@ static bool is_link_local(const unsigned char *address)
 }
 
 /*
- * Who connects to the host's ::1 is fe80::253 to passt, and it passes that on to a link-local address. That is
- * the cluster's here, and its own again for passt. Checksums stay right: see link_address in uplink.py.
+ * passt passes a connection to the host's ::1 on from fe80::253 to a link-local address. Nodes could not lead such
+ * packets to each other, so they see the cluster's address as the target, and a source in HOST_PREFIX. Checksums
+ * stay right: both prefixes have the same sum, and for the target see link_address in uplink.py.
  */
+static const unsigned char LINK_PREFIX[8] = { 0xfe, 0x80 };
+static const unsigned char HOST_PREFIX[8] = { 0xfd, 0x98, 0x6b, 0xff, 0xc5, 0x43, 0xcf, 0xa4 };
+
 static void take_alias(unsigned way, unsigned char *frame, size_t length)
 {
-	unsigned char *target = frame + HEADER_BYTES + 24;
+	unsigned char *source = frame + HEADER_BYTES + 8, *target = source + 16;
 
 	if (!is_packet6(frame, length) || !is_link_local(target))
 		return;
 	memcpy(aliases[way], target, sizeof aliases[way]);
 	memcpy(target, sources[targets[way]], sizeof sources[0]);
+	if (!memcmp(source, LINK_PREFIX, sizeof LINK_PREFIX))
+		memcpy(source, HOST_PREFIX, sizeof HOST_PREFIX);
 }
 
 static void give_alias(unsigned way, unsigned char *frame, size_t length)
 {
-	unsigned char *source = frame + HEADER_BYTES + 8;
+	unsigned char *source = frame + HEADER_BYTES + 8, *target = source + 16;
 
-	if (is_packet6(frame, length) && is_link_local(source + 16) && aliases[way][0])
+	if (!is_packet6(frame, length) || !aliases[way][0])
+		return;
+	if (!memcmp(target, HOST_PREFIX, sizeof HOST_PREFIX))
+		memcpy(target, LINK_PREFIX, sizeof LINK_PREFIX);
+	if (is_link_local(target))
 		memcpy(source, aliases[way], sizeof aliases[way]);
 }
 

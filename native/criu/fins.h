@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <netinet/ip.h>
+#include <netinet/ip6.h>
 #include <netinet/tcp.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -20,10 +21,15 @@ enum { INJECTS_IPV4 = 1, ERROR_SIZE = 256, TCP_WORDS = 5, IP_WORDS = 5, FINS_TTL
 /* CRIU knows of the first member. */
 struct libnet_context {
 	int fd;
-	struct packet {
-		struct iphdr ip;
-		struct tcphdr tcp;
-	} packet;
+	union {
+		struct sockaddr_in v4;
+		struct sockaddr_in6 v6;
+	} target;
+	union {
+		struct iphdr v4;
+		struct ip6_hdr v6;
+	} ip;
+	struct tcphdr tcp;
 };
 
 struct libnet_context *libnet_init(int kind, const char *device, char *failure);
@@ -34,19 +40,43 @@ int libnet_build_tcp(uint16_t source, uint16_t target, uint32_t sequence, uint32
 int libnet_build_ipv4(uint16_t length, uint8_t tos, uint16_t id, uint16_t fragment, uint8_t ttl, uint8_t protocol,
 		      uint16_t sum, uint32_t source, uint32_t target, const uint8_t *payload, uint32_t size,
 		      struct libnet_context *line, int tag);
+int libnet_build_ipv6(uint8_t class, uint32_t flow, uint16_t length, uint8_t protocol, uint8_t hops,
+		      struct in6_addr source, struct in6_addr target, const uint8_t *payload, uint32_t size,
+		      struct libnet_context *line, int tag);
 int libnet_write(struct libnet_context *line);
 void libnet_destroy(struct libnet_context *line);
 
+static uint32_t sum_words(const void *data, size_t size)
+{
+	const uint8_t *bytes = data;
+	uint32_t sum = 0;
+
+	for (size_t i = 0; i < size; i += 2)
+		sum += bytes[i] * 256U + bytes[i + 1];
+	return sum;
+}
+
+/* Sets the checksum of a TCP head between two addresses of `size` bytes; the kernel sums up an IPv4 head. */
+static void sum_up(struct tcphdr *tcp, const void *source, const void *target, size_t size)
+{
+	uint32_t sum = IPPROTO_TCP + sizeof(*tcp);
+
+	sum += sum_words(source, size) + sum_words(target, size) + sum_words(tcp, sizeof(*tcp));
+	sum = (sum >> 16) + (sum & UINT16_MAX);
+	sum += sum >> 16;
+	tcp->check = htons((uint16_t)~sum);
+}
+
 struct libnet_context *libnet_init(int kind, const char *device, char *failure)
 {
-	struct libnet_context *line = kind == INJECTS_IPV4 ? calloc(1, sizeof(*line)) : NULL;
+	struct libnet_context *line = calloc(1, sizeof(*line));
 
 	(void)device;
 	if (line)
-		line->fd = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
+		line->fd = socket(kind == INJECTS_IPV4 ? AF_INET : AF_INET6, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
 	if (line && line->fd >= 0)
 		return line;
-	(void)snprintf(failure, ERROR_SIZE, "%s", line ? strerror(errno) : "only IPv4 is known");
+	(void)snprintf(failure, ERROR_SIZE, "%s", strerror(errno));
 	free(line);
 	return NULL;
 }
@@ -62,7 +92,7 @@ int libnet_build_tcp(uint16_t source, uint16_t target, uint32_t sequence, uint32
 		     uint32_t size, struct libnet_context *line, int tag)
 {
 	(void)sum, (void)urgent, (void)length, (void)payload, (void)size, (void)tag;
-	line->packet.tcp = (struct tcphdr){
+	line->tcp = (struct tcphdr){
 		.th_sport = htons(source), .th_dport = htons(target), .th_seq = htonl(sequence),
 		.th_ack = htonl(acknowledged), .th_off = TCP_WORDS, .th_flags = flags, .th_win = htons(window),
 	};
@@ -74,40 +104,40 @@ int libnet_build_ipv4(uint16_t length, uint8_t tos, uint16_t id, uint16_t fragme
 		      struct libnet_context *line, int tag)
 {
 	(void)length, (void)tos, (void)id, (void)fragment, (void)ttl, (void)sum, (void)payload, (void)size, (void)tag;
-	line->packet.ip = (struct iphdr){
+	line->ip.v4 = (struct iphdr){
 		.version = IPVERSION, .ihl = IP_WORDS, .ttl = FINS_TTL, .protocol = protocol,
-		.saddr = source, .daddr = target, .tot_len = htons(sizeof(line->packet)),
+		.saddr = source, .daddr = target, .tot_len = htons(sizeof(line->ip.v4) + sizeof(line->tcp)),
 	};
+	line->target.v4 = (struct sockaddr_in){ .sin_family = AF_INET, .sin_addr.s_addr = target };
+	sum_up(&line->tcp, &source, &target, sizeof(source));
 	return 1;
 }
 
-/* Of the TCP head, and of the pseudo head before it; the kernel sums up the IP head. */
-static uint16_t sum_up(const struct packet *packet)
+int libnet_build_ipv6(uint8_t class, uint32_t flow, uint16_t length, uint8_t protocol, uint8_t hops,
+		      struct in6_addr source, struct in6_addr target, const uint8_t *payload, uint32_t size,
+		      struct libnet_context *line, int tag)
 {
-	struct {
-		uint32_t source, target;
-		uint16_t protocol, size;
-		struct tcphdr tcp;
-	} summed = { packet->ip.saddr, packet->ip.daddr, htons(IPPROTO_TCP), htons(sizeof(packet->tcp)), packet->tcp };
-	uint16_t words[sizeof(summed) / sizeof(uint16_t)];
-	uint32_t sum = 0;
-
-	memcpy(words, &summed, sizeof(words));
-	for (size_t i = 0; i < sizeof(words) / sizeof(*words); i++)
-		sum += words[i];
-	sum = (sum >> 16) + (sum & UINT16_MAX);
-	sum += sum >> 16;
-	return (uint16_t)~sum;
+	(void)class, (void)flow, (void)length, (void)hops, (void)payload, (void)size, (void)tag;
+	line->ip.v6 = (struct ip6_hdr){
+		.ip6_flow = htonl(6U << 28), .ip6_plen = htons(sizeof(line->tcp)), .ip6_nxt = protocol,
+		.ip6_hlim = FINS_TTL, .ip6_src = source, .ip6_dst = target,
+	};
+	line->target.v6 = (struct sockaddr_in6){ .sin6_family = AF_INET6, .sin6_addr = target };
+	sum_up(&line->tcp, &source, &target, sizeof(source));
+	return 1;
 }
 
 int libnet_write(struct libnet_context *line)
 {
-	struct sockaddr_in target = { .sin_family = AF_INET, .sin_addr.s_addr = line->packet.ip.daddr };
+	struct iovec parts[] = {
+		{ &line->ip, line->target.v4.sin_family == AF_INET ? sizeof(line->ip.v4) : sizeof(line->ip.v6) },
+		{ &line->tcp, sizeof(line->tcp) },
+	};
+	const struct msghdr packet = {
+		.msg_name = &line->target, .msg_namelen = sizeof(line->target), .msg_iov = parts, .msg_iovlen = 2,
+	};
 
-	line->packet.tcp.check = 0;
-	line->packet.tcp.check = sum_up(&line->packet);
-	return (int)sendto(line->fd, &line->packet, sizeof(line->packet), 0, (struct sockaddr *)&target,
-			   sizeof(target));
+	return (int)sendmsg(line->fd, &packet, 0);
 }
 
 void libnet_destroy(struct libnet_context *line)

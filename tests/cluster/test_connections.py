@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
-import subprocess
 from collections.abc import Iterator
 
 import pytest
 
 from ssi.common.addresses import CLUSTER_ADDRESS, node_address
-from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, started
+from support.clusters import Cluster, Ssi
+from support.talks import ADDRESSES, PROGRAM, ask, read_line, serving, started_for_talks
 
-PROGRAM = "/root/lines.py"
+EACH_ADDRESS = pytest.mark.parametrize("address", ADDRESSES)
 ROUND = (2, 3, 1, 3, 2, 1)
 PYTHON = ("python3", "-c")
+LOOPBACK = ("127.0.0.1", "::1")
 
 CONNECTED = """
 import socket, sys, time
@@ -30,7 +28,8 @@ while line is None:
 # Reads until the other side has no more to say, and answers at its next line of input.
 HEARS = """
 import os, socket, sys
-with socket.create_server(("", int(sys.argv[1]))) as server:
+port = int(sys.argv[1])
+with socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True) as server:
     print(os.getpid(), flush=True)
     line = server.accept()[0]
 size = 0
@@ -58,7 +57,8 @@ print(answer.decode(), flush=True)
 # Sends back all that comes.
 ECHOES = """
 import os, socket, sys
-with socket.create_server(("", int(sys.argv[1]))) as server:
+port = int(sys.argv[1])
+with socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True) as server:
     print(os.getpid(), flush=True)
     line = server.accept()[0]
 while said := line.recv(65536):
@@ -94,7 +94,7 @@ print(came)
 # Answers each datagram with it and the node.
 DATAGRAMS = """
 import os, socket, sys
-server = socket.socket(type=socket.SOCK_DGRAM)
+server = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
 server.bind((sys.argv[1], int(sys.argv[2])))
 print(os.getpid(), flush=True)
 while True:
@@ -105,7 +105,7 @@ while True:
 # Asks until its input ends; says how many were not answered, and by which nodes the others were.
 ASKS = """
 import select, socket, sys
-line = socket.socket(type=socket.SOCK_DGRAM)
+line = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
 line.connect((sys.argv[1], int(sys.argv[2])))
 line.settimeout(0.2)
 said = b""
@@ -162,53 +162,23 @@ sys.exit(repr(failed) if failed else 0)
 """
 
 
+def addresses_of(node: int) -> tuple[str, str]:
+    return node_address(node), node_address(node, ipv6=True)
+
+
 @pytest.fixture(scope="module")
 def trio(ssi: Ssi) -> Iterator[Cluster]:
     """Three nodes with the program."""
-    with started(ssi, 3) as cluster:
-        program = (TOP / "tests/programs/lines.py").read_bytes()
-        cluster.run(1, "sh", "-c", f"cat >{PROGRAM}", given=program)
+    with started_for_talks(ssi, 3) as cluster:
         yield cluster
-
-
-@dataclasses.dataclass
-class Talk:
-    """A client."""
-
-    process: subprocess.Popen[bytes]
-    pid: str
-
-    def end(self) -> tuple[int, list[str]]:
-        """Return how many lines were answered, and by which nodes."""
-        said, _ = self.process.communicate(b"\n", timeout=60)
-        assert self.process.returncode == 0, said
-        count, nodes, _ = said.decode().split()
-        return int(count), nodes.split(",")
-
-
-@contextlib.contextmanager
-def serving(cluster: Cluster, node: int, port: int) -> Iterator[str]:
-    """Yield the PID of a server."""
-    with cluster.start(node, "python3", PROGRAM, "serve", str(port)) as process:
-        assert process.stdout
-        pid = process.stdout.readline().decode().strip()
-        try:
-            yield pid
-        finally:
-            cluster.run(1, "kill", pid)
-
-
-def ask(cluster: Cluster, node: int, host: str, port: int) -> Talk:
-    process = cluster.start(node, "python3", PROGRAM, "ask", host, str(port))
-    assert process.stdout
-    return Talk(process, process.stdout.readline().decode().strip())
 
 
 def test_a_server_at_the_cluster_address(trio: Cluster) -> None:
     with serving(trio, 1, 7000) as pid:
-        talks = [ask(trio, node, CLUSTER_ADDRESS, 7000) for node in (1, 2, 3)]
+        talks = [ask(trio, node, address, 7000) for node in (1, 2, 3) for address in ADDRESSES]
         for node in ROUND:
             trio.run(3, "migrate", str(node), pid)
+            assert {talk.go_on() for talk in talks} == {f"node{node}"}
         wanted = [f"node{node}" for node in (1, *ROUND)]
         for talk in talks:
             count, nodes = talk.end()
@@ -216,32 +186,41 @@ def test_a_server_at_the_cluster_address(trio: Cluster) -> None:
             assert nodes == wanted
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", node_address(1), node_address(2)])
+@pytest.mark.parametrize("host", [*LOOPBACK, *addresses_of(1), *addresses_of(2)])
 def test_a_client(trio: Cluster, host: str) -> None:
     """By its node's own address, and by 127.0.0.1, it still reaches its server."""
-    home = 2 if host == node_address(2) else 1
+    home = 2 if host in addresses_of(2) else 1
     with serving(trio, home, 7001):
         talk = ask(trio, 1, host, 7001)
         for node in ROUND:
             trio.run(3, "migrate", str(node), talk.pid)
             assert trio.run(3, "where_pid", talk.pid) == f"{node}\n"
+            assert talk.go_on() == f"node{home}"
         count, nodes = talk.end()
         assert count > len(ROUND)
         assert nodes == [f"node{home}"]
 
 
-def read_line(process: subprocess.Popen[bytes]) -> str:
-    assert process.stdout
-    return process.stdout.readline().decode().strip()
+@pytest.mark.parametrize("host", [*LOOPBACK, node_address(1), *ADDRESSES])
+def test_both_ends_move(trio: Cluster, host: str) -> None:
+    """Client and server meet on another node, part, and come home."""
+    with serving(trio, 1, 7008) as pid:
+        talk = ask(trio, 1, host, 7008)
+        for node in (2, 3, 1):
+            for end in pid, talk.pid:
+                trio.run(3, "migrate", str(node), end)
+                assert talk.go_on() == f"node{node}"
+        assert talk.end()[1] == ["node1", "node2", "node3", "node1"]
 
 
+@pytest.mark.parametrize("host", addresses_of(1))
 @pytest.mark.parametrize("who", ["server", "client"])
-def test_half_closed(trio: Cluster, who: str) -> None:
+def test_half_closed(trio: Cluster, who: str, host: str) -> None:
     """One that has said all hears the answer, wherever either is by then."""
     with trio.start(1, *PYTHON, HEARS, "7002") as server:
         assert server.stdin
         pids = {"server": read_line(server)}
-        with trio.start(3, *PYTHON, SAYS, node_address(1), "7002") as client:
+        with trio.start(3, *PYTHON, SAYS, host, "7002") as client:
             pids["client"] = read_line(client)
             assert read_line(server) == "heard"
             for node in (2, 3, 1):
@@ -251,11 +230,12 @@ def test_half_closed(trio: Cluster, who: str) -> None:
             assert read_line(client) == "100000"
 
 
-def test_at_full_speed(trio: Cluster) -> None:
+@EACH_ADDRESS
+def test_at_full_speed(trio: Cluster, address: str) -> None:
     """Nothing is lost of what is under way in both directions."""
     with trio.start(1, *PYTHON, ECHOES, "7003") as server:
         pid = read_line(server)
-        client = trio.start(3, *PYTHON, FLOODS, CLUSTER_ADDRESS, "7003")
+        client = trio.start(3, *PYTHON, FLOODS, address, "7003")
         for node in (2, 3, 1):
             trio.run(1, "migrate", str(node), pid)
         said, _ = client.communicate(b"\n", timeout=100)
@@ -263,10 +243,11 @@ def test_at_full_speed(trio: Cluster) -> None:
         assert int(said) > 1 << 20
 
 
-def test_datagrams(trio: Cluster) -> None:
-    with trio.start(1, *PYTHON, DATAGRAMS, CLUSTER_ADDRESS, "7004") as server:
+@EACH_ADDRESS
+def test_datagrams(trio: Cluster, address: str) -> None:
+    with trio.start(1, *PYTHON, DATAGRAMS, address, "7004") as server:
         pid = read_line(server)
-        client = trio.start(3, *PYTHON, ASKS, CLUSTER_ADDRESS, "7004")
+        client = trio.start(3, *PYTHON, ASKS, address, "7004")
         assert read_line(client) == "answered"
         for node in (2, 3, 1):
             trio.run(1, "migrate", str(node), pid)
@@ -287,10 +268,11 @@ def test_a_port_that_is_taken(trio: Cluster) -> None:
         assert talk.end()[1] == ["node1"]
 
 
-def test_nobody_is_refused(trio: Cluster) -> None:
+@EACH_ADDRESS
+def test_nobody_is_refused(trio: Cluster, address: str) -> None:
     """Connections that are made while the only server moves."""
     with serving(trio, 1, 7006) as pid:
-        client = trio.start(3, *PYTHON, CONNECTS, CLUSTER_ADDRESS, "7006")
+        client = trio.start(3, *PYTHON, CONNECTS, address, "7006")
         assert read_line(client) == "connects"
         for node in ROUND:
             trio.run(2, "migrate", str(node), pid)

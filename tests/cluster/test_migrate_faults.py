@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
 from support.clusters import FIND_DAEMON, Cluster, Ssi, started, wait_until
+from support.deaths import crash_at, die_at
 
 logger = logging.getLogger(__name__)
 
@@ -220,25 +220,6 @@ while True:
     time.sleep(0.05)
 """
 
-SET = """\
-mount -o remount,bind,rw /run/ssi && cd /run/ssi && rm -f fault.reached && echo "$0" >fault.new &&
-mv fault.new fault
-"""
-
-# With what the shell itself can do: the root waits for the daemon that waits for us. Who answers no
-# connection is dead: to be told so by the kernel takes a minute.
-GO_ON = """\
-exec 8<>/dev/ptmx
-until [ -e /run/ssi/fault.reached ]; do sleep 0.05; done; : >$0.reached
-while :; do
-    (: </dev/tcp/$1/329) 2>/dev/null & connecting=$!
-    read -r -t 3 -u 8
-    kill $connecting 2>/dev/null && break
-    wait $connecting || break
-done
-echo >/run/ssi/fault.reached
-"""
-
 
 class Counter:
     """COUNTS, started on node 1 by a shell that tells how it ends."""
@@ -308,22 +289,6 @@ def list_deaths() -> list[object]:
     ]
 
 
-def die_at(cluster: Cluster, node: int, point: str) -> None:
-    """Have a node die at a point of its next move."""
-    cluster.run(node, "sh", "-c", SET, f"{point} node")
-
-
-def lose_home(cluster: Cluster, counter: Counter, source: int, target: int, point: str) -> None:
-    """Have node 1 die while the daemon of the source waits at a point of the move."""
-    cluster.run(source, "sh", "-c", SET, f"{point} wait")
-    words = ["setsid", "bash", "-c", GO_ON, counter.file, node_address(1)]
-    script = '"$@" >/dev/null 2>&1 </dev/null & setsid migrate $0 >/dev/null 2>&1 </dev/null &'
-    cluster.run(source, "sh", "-c", script.replace("$0", f"{target} {counter.pid}"), "sh", *words)
-    reached = f"{counter.file}.reached"
-    wait_until(lambda: not cluster.try_run(3, "ls", reached).status, f"{point} is reached")
-    cluster.crash(1)
-
-
 @pytest.mark.parametrize(("way", "point", "who", "outcome"), list_deaths())
 def test_a_node_dies(trio: Cluster, way: str, point: str, who: str, outcome: str) -> None:
     source, target = WAYS[way]
@@ -331,7 +296,7 @@ def test_a_node_dies(trio: Cluster, way: str, point: str, who: str, outcome: str
     counter = Counter(trio, next(node for node in (3, 2) if node != victim))
     trio.run(1, "migrate", str(source), counter.pid)
     if who == HOME:
-        lose_home(trio, counter, source, target, point)
+        crash_at(trio, 1, point, counter.pid, source, target)
     else:
         die_at(trio, victim, point)
         trio.try_run(counter.node, "migrate", str(target), counter.pid)

@@ -84,6 +84,10 @@ def test_a_port_of_ipv6_leads_to_the_clusters_address_of_ipv6(ssi: Ssi) -> None:
         wait_until(lambda: leads(port, "::1"), "the address leads to the server")
         with socket.create_connection(("::1", port), 30) as line:
             assert all(echoes(line) for _ in range(10))
+            pid = cluster.run(1, "pgrep", "-n", "-f", "ThreadingTCPServer").strip()
+            for node in "1", "2":
+                cluster.run(1, "migrate", node, pid)
+                assert echoes(line)
         server.kill()
         server.communicate()
 

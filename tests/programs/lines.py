@@ -3,6 +3,7 @@
 The server says its PID, and answers each line with it and its node. It does no more than one thing
 at a time. The client goes on until its input ends, then prints how many lines were answered, by
 which nodes, and the longest wait in milliseconds. It ends at once if an answer is wrong, or none.
+For each "?" of its input the client prints the node of the next answer.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ BREATH_S = 0.002
 
 def serve(port: int) -> None:
     lines: dict[socket.socket, bytes] = {}
-    with socket.create_server(("", port), backlog=100) as server:
+    with socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True) as server:
         print(os.getpid(), flush=True)
         while True:
             for line in select.select([server, *lines], [], [])[0]:
@@ -47,20 +48,27 @@ def connect(host: str, port: int) -> socket.socket:
 
 
 def ask(host: str, port: int) -> None:
-    print(os.getpid(), flush=True)
     line = connect(host, port)
     answers = line.makefile("rb")
     count, longest = 0, 0.0
     nodes: list[str] = []
-    while not select.select([sys.stdin], [], [], BREATH_S)[0]:
+    while True:
+        is_asked = select.select([0], [], [], BREATH_S)[0]
+        if is_asked and os.read(0, 1) != b"?":
+            break
         began = time.monotonic()
         line.sendall(b"%d\n" % count)
         said = answers.readline().split()
         longest = max(longest, time.monotonic() - began)
         if not said or int(said[0]) != count:
-            sys.exit(f"line {count}: {said}")
+            print(f"line {count}: {said}")
+            sys.exit(1)
         if said[1].decode() not in nodes[-1:]:
             nodes.append(said[1].decode())
+        if not count:
+            print(os.getpid(), flush=True)
+        if is_asked:
+            print(nodes[-1], flush=True)
         count += 1
     print(count, ",".join(nodes), round(longest * 1000))
 
@@ -68,4 +76,8 @@ def ask(host: str, port: int) -> None:
 if sys.argv[1] == "serve":
     serve(int(sys.argv[2]))
 else:
-    ask(sys.argv[2], int(sys.argv[3]))
+    try:
+        ask(sys.argv[2], int(sys.argv[3]))
+    except OSError as error:
+        print(type(error).__name__)
+        sys.exit(1)

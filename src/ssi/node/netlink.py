@@ -12,6 +12,8 @@ _ATTRIBUTE = struct.Struct("=HH")
 _REQUEST, _ACKNOWLEDGE, _DUMP = 1, 4, 0x300
 CREATE, EXCLUSIVE, REPLACE = 0x400, 0x200, 0x100
 """Flags of what makes something."""
+_APPEND = 0x800
+"""Without this flag nftables puts a new rule before the others."""
 _ERROR, _DONE = 2, 3
 _NESTED = 0x8000
 _ROOM = 1 << 16
@@ -65,7 +67,7 @@ class Netlink:
         """
         first, sent = self._number + 1, self._pack(begin, body, 0)
         for kind, told in changes:
-            sent += self._pack(kind, told, CREATE)
+            sent += self._pack(kind, told, CREATE | _APPEND)
         self._socket.send(sent + self._pack(end, body, _ACKNOWLEDGE))
         list(self._answers(first))
 

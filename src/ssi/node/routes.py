@@ -12,8 +12,8 @@ from typing import Self
 from ssi.common.addresses import is_ipv6, pack
 from ssi.node.netlink import CREATE, EXCLUSIVE, REPLACE, Netlink, attribute, read_attributes
 
-LOCAL = 255
-"""The kernel's own table, of this node's addresses."""
+LOCAL, LOCAL_PREFERENCE = 255, 1000
+"""The kernel's own table, of this node's addresses, and the place of its rule."""
 
 _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 20, 21, 22
 _NEW_ROUTE, _DELETE_ROUTE, _NEW_NEIGHBOUR, _NEW_RULE, _DELETE_RULE = 24, 25, 28, 32, 33
@@ -168,3 +168,8 @@ class Routes:
     def delete_rule(self, rule: Rule) -> None:
         """Have it no more."""
         self._delete(_DELETE_RULE, rule.pack())
+
+    def defer_local(self, *, ipv6: bool) -> None:
+        """Let rules below LOCAL_PREFERENCE lead packets away that have an address of this node."""
+        self.add_rule(Rule(LOCAL_PREFERENCE, LOCAL, ipv6))
+        self.delete_rule(Rule(0, LOCAL, ipv6))

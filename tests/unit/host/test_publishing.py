@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from ssi.common.addresses import CLUSTER_GATEWAY6, NETWORK6, pack
+from ssi.common.addresses import NETWORK6, pack
 from ssi.common.errors import SsiError
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.net.published import UDP, Published
@@ -191,7 +191,7 @@ def test_a_port_of_ipv6_leads_to_the_first_address_of_ipv6() -> None:
         async with publishing(port, other, addresses=(ADDRESS, ADDRESS6)) as (_, _, wires):
             connecting = asyncio.create_task(asyncio.open_connection("::1", port.host_port))
             syn = await receive(wires[1])
-            gateway, own = map(pack, (CLUSTER_GATEWAY6, ADDRESS6))
+            gateway, own = map(pack, ("fd98:6bff:c543:cfa4::253", ADDRESS6))
             assert syn[22:54] == gateway + own
             assert check_sum(syn) == 0
             # The end of the connection, as a server refuses it: it finds back.

@@ -35,6 +35,9 @@ def test_both_ends_of_a_connection_name_its_packets_alike() -> None:
     there = Connection("127.0.0.1", 80, "192.168.50.1", 40000)
     assert (here.going, here.coming) == (there.coming, there.going)
     assert Connection.read(here.coming) == here
+    by_ipv6 = Connection("fd98:6bff:c543::12", 40000, "::1", 80)
+    assert Connection.read(by_ipv6.coming) == by_ipv6
+    assert find_node(by_ipv6.own) == 12
 
 
 def test_whose_address_it_is() -> None:

@@ -200,12 +200,12 @@ class Ipvs:
         ) + addresses  # fmt: skip
 
 
-def read_connections(address: str, protocol: Protocol) -> dict[bytes, int]:
+def read_connections(address: str, protocol: Protocol, state: str = "") -> dict[bytes, int]:
     """Return the connections with `address` that the kernel leads, and the node of each."""
     found = {}
     for line in read_text(CONNECTIONS).splitlines():
         words = line.split()
-        if words[0] == protocol.upper():
+        if words[0] == protocol.upper() and state in {"", words[7]}:
             client, client_port, own, port, node = map(_read_address, words[1:6])
             if own == pack(address):
                 found[client + client_port + port] = _find_node(node)

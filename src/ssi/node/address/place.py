@@ -11,14 +11,13 @@ from pathlib import Path
 
 from ssi.common import addresses
 from ssi.common.addresses import is_cluster_address, is_ipv6, node_address, pack
-from ssi.node import routes
 from ssi.node.root import run
 from ssi.node.routes import Routes, Rule
 
 SYSCTL = Path("/proc/sys/net/ipv4")
 DUMMY = "dummy0"
 
-TO_ADDRESS, LOCAL, FROM_ADDRESS = 500, 1000, 1010
+TO_ADDRESS, FROM_ADDRESS = 500, 1010
 """Rules by their preference, and tables. The kernel's own rule for local addresses is moved behind
 the first: with it in front a node would reach none but itself at the cluster's addresses."""
 
@@ -60,8 +59,7 @@ def open_ways(interface: str, *, ipv6: bool) -> None:
         network, everywhere = f"{addresses.NETWORK6}/{addresses.PREFIX_LENGTH6}", "::/0"
         gateway = addresses.CLUSTER_GATEWAY6
     with Routes() as line:
-        line.add_rule(Rule(LOCAL, routes.LOCAL, ipv6))
-        line.delete_rule(Rule(0, routes.LOCAL, ipv6))
+        line.defer_local(ipv6=ipv6)
         line.set_route(network, interface, FROM_ADDRESS)
         line.set_route(everywhere, interface, FROM_ADDRESS, gateway=gateway)
         # It answers no questions but those of IPv4.

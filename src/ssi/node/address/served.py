@@ -8,6 +8,7 @@ from ssi.common.addresses import pack
 from ssi.node.address.ipvs import Dest, Ipvs, read_connections
 from ssi.node.address.place import Place
 from ssi.node.address.ports import PORTS
+from ssi.node.address.tickle import tickle
 from ssi.node.connections.connection import Connection
 from ssi.node.leveller.choice import Load
 from ssi.node.state.listeners import Port, Protocol
@@ -55,6 +56,7 @@ class Served:
         self.receives: bool | None = None
         """Whether this node does; None: that is to be settled."""
         self._address = address
+        self._node = node
         self._ipvs = Ipvs(address)
         self._place = Place(address, node, interface)
         self._interface = interface
@@ -102,6 +104,16 @@ class Served:
             lambda: wanted <= read_connections(self._address, protocol).items(),
             within_s=KNOWN_S, step_s=AT_ONCE_S,
         )  # fmt: skip
+
+    def list_stranded(self, living: Set[int]) -> list[bytes]:
+        """Return the TCP connections that lead to dead nodes."""
+        known = read_connections(self._address, Protocol.TCP, "ESTABLISHED")
+        return [one for one, node in known.items() if node not in living]
+
+    async def settle(self, stranded: Sequence[bytes], saved: Mapping[bytes, int]) -> None:
+        """Lead each stranded connection to the node that has `saved` it, or reset its client."""
+        await self._know([(one, saved.get(one, self._node)) for one in stranded], Protocol.TCP)
+        tickle(self._address, (one for one in stranded if one not in saved))
 
     async def lead_datagrams(self, ports: Set[int], former: int, node: int) -> None:
         """Have who has sent datagrams to these ports of a node reach another one there."""

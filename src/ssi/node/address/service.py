@@ -76,6 +76,8 @@ class ClusterAddress:
         self._ics = ics
         self._sockets: Sockets | None = None
         self._looks = asyncio.Event()
+        self._leading = asyncio.Lock()
+        """A new director's list of connections may be older than the news of a move."""
         self._connections = connections
         connections.on_listening = self._looks.set
         ics.serve("address-connections", self._answer_connections)
@@ -139,11 +141,16 @@ class ClusterAddress:
                     await self._looks.wait()
 
     async def _follow(self) -> None:
+        living = frozenset[int]()
         while True:
             state = self._cluster.known
             try:
                 if state:
-                    await self._take_role(state)
+                    async with self._leading:
+                        await self._take_role(state)
+                        if living - state.view.alive:
+                            await self._settle_stranded()
+                    living = state.view.alive
                     self._balance(state)
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
@@ -195,6 +202,12 @@ class ClusterAddress:
             self._host.say("director", addresses=list(wanted))
             logger.info("this node receives for %s", ", ".join(wanted))
 
+    async def _settle_stranded(self) -> None:
+        """Reset the connections of dead nodes, unless their process has just left such a node."""
+        for address, served in self._served.items():
+            if served.receives and (some := served.list_stranded(self._cluster.state.view.alive)):
+                await served.settle(some, dict(await self._find_connections_to(address)))
+
     async def _find_connections(
         self, addresses: Sequence[str]
     ) -> Sequence[list[tuple[bytes, int]]]:
@@ -203,9 +216,10 @@ class ClusterAddress:
 
     async def _find_connections_to(self, address: str) -> list[tuple[bytes, int]]:
         nodes = sorted(self._cluster.state.view.alive)
+        question = {"address": address, "living": nodes}
         answers = await asyncio.gather(
             *(
-                self._ics.ask(node, "address-connections", {"address": address}, within_s=ANSWER_S)
+                self._ics.ask(node, "address-connections", question, within_s=ANSWER_S)
                 for node in nodes
             ),
             return_exceptions=True,
@@ -225,7 +239,7 @@ class ClusterAddress:
         address = parse_cluster_address(wire.get_text(call.body, "address"))
         connections = self._sockets.list_connections(address) if self._sockets else []
         # Until a process goes on here, they are still where it comes from.
-        expected = self._connections.list_expected()
+        expected = self._connections.list_expected(wire.get_ints(call.body, "living", 1, MAX_NODE))
         connections = [one for one in connections if one not in expected]
         if len(connections) > MOST:
             logger.warning(
@@ -241,8 +255,11 @@ class ClusterAddress:
         connections = wire.get(call.body, "connections", Sequence[Connection])
         if connections and not self._served:
             raise SsiError("this kernel has no IPVS")
-        for address, served in [*self._served.items()]:
-            await served.lead([one for one in connections if one.own == address], node)
+        async with self._leading:
+            for address, served in self._served.items():
+                await served.lead([one for one in connections if one.own == address], node)
+            if node not in self._cluster.state.view.alive:
+                await self._settle_stranded()
         return {}
 
     async def _answer_listens(self, call: Call) -> Message:

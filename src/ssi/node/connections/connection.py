@@ -8,7 +8,14 @@ import socket
 import struct
 from typing import Annotated
 
-from ssi.common.addresses import NETWORK, PREFIX_LENGTH
+from ssi.common.addresses import (
+    NETWORK,
+    NETWORK6,
+    PREFIX_LENGTH,
+    PREFIX_LENGTH6,
+    node_address,
+    pack,
+)
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Natural
 from ssi.node.state.listeners import Protocol
@@ -17,25 +24,41 @@ Number = Annotated[int, range(2**16)]
 
 NUMBERS = {Protocol.TCP: socket.IPPROTO_TCP, Protocol.UDP: socket.IPPROTO_UDP}
 
-_KEY = struct.Struct(">4s4sHHBxxx")
+KEY = struct.Struct(">16s16sHHBxxx")
+"""Names the packets of one direction: source, target, their ports, the protocol."""
 
-_NODES = ipaddress.ip_network(f"{NETWORK}/{PREFIX_LENGTH}")
+MAPPED = bytes(10) + b"\xff\xff"
+"""Stands before an IPv4 address that is written in 16 bytes."""
+
+_NETWORKS = [
+    ipaddress.ip_network(network)
+    for network in ((NETWORK, PREFIX_LENGTH), (NETWORK6, PREFIX_LENGTH6))
+]
+_NODES = {
+    node_address(node, ipv6=ipv6): node for node in range(1, MAX_NODE + 1) for ipv6 in (False, True)
+}
 
 
 def is_within(address: str) -> bool:
     """Tell whether an address is a node's, or the cluster's."""
-    return ipaddress.ip_address(address) in _NODES
+    return any(ipaddress.ip_address(address) in network for network in _NETWORKS)
 
 
 def find_node(address: str) -> int | None:
     """Return the node that has an address, None if that is no single one's."""
-    number = int(ipaddress.ip_address(address)) - int(_NODES.network_address)
-    return number if 0 < number <= MAX_NODE else None
+    return _NODES.get(address)
+
+
+def read_address(packed: bytes) -> str:
+    """Return the IPv4 or IPv6 address that is written in 16 bytes."""
+    if packed.startswith(MAPPED):
+        return socket.inet_ntoa(packed[-4:])
+    return socket.inet_ntop(socket.AF_INET6, packed)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Connection:
-    """IPv4 addresses and ports of this end and of the other one."""
+    """Addresses and ports of this end and of the other one."""
 
     own: str
     own_port: Number
@@ -56,8 +79,8 @@ class Connection:
         return self._name(self.own, self.other, self.own_port, self.other_port)
 
     def _name(self, source: str, target: str, source_port: int, target_port: int) -> bytes:
-        addresses = socket.inet_aton(source), socket.inet_aton(target)
-        return _KEY.pack(*addresses, source_port, target_port, NUMBERS[self.protocol])
+        addresses = ((MAPPED + pack(one))[-16:] for one in (source, target))
+        return KEY.pack(*addresses, source_port, target_port, NUMBERS[self.protocol])
 
     @property
     def ends(self) -> tuple[str, int, str, int]:
@@ -67,6 +90,6 @@ class Connection:
     @classmethod
     def read(cls, coming: bytes) -> Connection:
         """Return the one to which such packets come; its home is not known."""
-        other, own, other_port, own_port, number = _KEY.unpack(coming)
+        other, own, other_port, own_port, number = KEY.unpack(coming)
         protocol = next(one for one, its in NUMBERS.items() if its == number)
-        return cls(socket.inet_ntoa(own), own_port, socket.inet_ntoa(other), other_port, protocol)
+        return cls(read_address(own), own_port, read_address(other), other_port, protocol)

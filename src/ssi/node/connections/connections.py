@@ -4,7 +4,7 @@ From when the process stands still its node keeps the packets that come to it. W
 its packets are kept, too, until it goes on. What is left of it where it was ends in silence.
 
 The cluster's address leads to any node: its director is told where a connection is now. One with a
-node's own address, or 127.0.0.1, goes on by that node: its home.
+node's own address, 127.0.0.1 or ::1 goes on by that node: its home.
 """
 
 from __future__ import annotations
@@ -15,12 +15,11 @@ import dataclasses
 import errno
 import ipaddress
 import logging
-import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 
 from ssi.common import wire
-from ssi.common.addresses import is_cluster_address
+from ssi.common.addresses import is_cluster_address, is_ipv6, pack
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
@@ -31,7 +30,8 @@ from ssi.node.connections.connection import NUMBERS, Connection, find_node, is_w
 from ssi.node.connections.keep import Keep
 from ssi.node.connections.leftovers import Leftovers
 from ssi.node.connections.moving import NONE, Moving
-from ssi.node.connections.packets import Map, Packets, name_port
+from ssi.node.connections.packets import Packets
+from ssi.node.connections.rules import Map, name_port
 from ssi.node.connections.ways import HERE, KEPT, LOST, mark_of, node_of
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
@@ -52,8 +52,6 @@ DIRECTORS = 3
 """That may die one after the other while one is told."""
 
 TAKES_OVER_S = 10.0
-
-Marks = dict[Map, dict[bytes, int | None]]
 
 
 @contextlib.asynccontextmanager
@@ -111,8 +109,8 @@ class Connections:
             return f"a {name} socket {verb} port {one.own_port} of {one.own}"
         if not one.other_port:
             return ""
-        if ":" in one.own + one.other:
-            return f"a {name} socket connected by IPv6 to port {one.other_port}"
+        if is_ipv6(one.other) and ipaddress.ip_address(one.other).is_link_local:
+            return f"a {name} socket connected to {one.other}, a link-local address"
         if self._find_home(one.own) is None:
             return f"a {name} socket connected from {one.own}, an address of this node"
         return ""
@@ -164,12 +162,7 @@ class Connections:
         connections = list(self._connect(its))
         if connections or ports:
             Moving(connections, ports, pid).save(move)
-        if connections:
-            self._change(_merge(
-                {Map.GOING: {one.going: KEPT for one in connections}},
-                {Map.AGAIN: {one.going: None for one in connections}},
-                self._mark_coming(connections, KEPT),
-            ))  # fmt: skip
+        self._keep_packets(connections)
 
     def list_of(self, move: str) -> Moving:
         """Return what a process has that leaves."""
@@ -181,18 +174,9 @@ class Connections:
         its = moving.find(move)
         if its is None:
             return
-        self._end_silently(its)
-        self._change(self._mark_coming(its.list_of(self._node), mark_of(target)))
-        for home in {one.home for one in its.connections} - {self._node, target}:
-            words = {"connections": its.list_of(home), "node": target}
-            if home:
-                await self._tell_home(home, words)
-            else:
-                await self._tell_director("address-lead", words)
-        others = [one for one in its.connections if one.home != self._node]
-        self._change({Map.GOING: {one.coming: None for one in others}})
-        late = {one.coming: mark_of(target) for one in others}
-        self._change({Map.COMING: late}, lasts_ms=LATE_MS)
+        sockets.end(its.connections)
+        await self._tell_homes(its, target)
+        self._lead_on(its, target)
         await self._keep.let_go()
         if its.ports:
             Moving(ports=its.ports).save(move)
@@ -221,15 +205,10 @@ class Connections:
         its = moving.find(move)
         if its is None:
             return
-        foreign = its.list_foreign(self._node)
         try:
             sockets.resume(its.pid)
-            self._change(_merge(
-                {Map.BEGINNING: _mark_ports(its.ports, None)},
-                self._mark_coming(its.connections, None),
-                {Map.COMING: {one.coming: HERE for one in foreign}},
-            ))  # fmt: skip
-            await self._open(its)
+            self._change({Map.BEGINNING: _mark_ports(its.ports, None)})
+            self._open(its)
         finally:
             await self._end(move)
 
@@ -240,21 +219,14 @@ class Connections:
         if its == NONE:
             return
         dataclasses.replace(its, source=source).save(move)
-        self._change(_merge(
-            {Map.GOING: {one.going: KEPT for one in its.connections}},
-            # It may have left here a moment ago.
-            {Map.AGAIN: {one.going: None for one in its.connections}},
-            {Map.COMING: {one.coming: None for one in its.list_of(0)}},
-            {Map.COMING: {one.coming: HERE for one in its.list_foreign(self._node)}},
-            self._mark_coming(its.list_of(self._node), KEPT),
-        ))  # fmt: skip
+        self._keep_packets(its.connections)
 
-    def list_expected(self) -> set[bytes]:
-        """Return the other ends, and own ports, of connections that have not come yet."""
+    def list_expected(self, sources: Collection[int]) -> set[bytes]:
+        """Return the other ends, and own ports, of connections on their way from these nodes."""
         return {
-            socket.inet_aton(one.other) + struct.pack(">HH", one.other_port, one.own_port)
+            pack(one.other) + struct.pack(">HH", one.other_port, one.own_port)
             for move in moving.list_moves()
-            if (its := moving.find(move)) and its.source
+            if (its := moving.find(move)) and its.source in sources
             for one in its.connections
         }
 
@@ -265,37 +237,14 @@ class Connections:
         if its is None:
             return
         try:
-            self._change(self._mark_coming(its.list_of(self._node), None))
+            if not self._asking.is_alive(its.source):
+                await self._tell_homes(its, self._node)
             if its.ports:
                 self.on_listening()
-            await self._open(its)
+            self._open(its)
         finally:
             # The next daemon would take what is still written down for a move that has failed.
             await self._end(move)
-
-    def _end_silently(self, its: Moving) -> None:
-        """Have nothing be left here of what goes on elsewhere, and nobody hear of its end."""
-        sockets.end(its.connections)
-        self._change({Map.AGAIN: {one.going: LOST for one in its.connections}}, lasts_ms=LATE_MS)
-        self._change({Map.GOING: {one.going: None for one in its.connections}})
-
-    async def _open(self, its: Moving) -> None:
-        """Have a process send again, and what it has sent."""
-        by_home = {
-            one.going: mark_of(one.home)
-            for one in its.list_foreign(self._node) if not is_within(one.other)
-        }  # fmt: skip
-        self._change({Map.GOING: {one.going: by_home.get(one.going) for one in its.connections}})
-        # What is let go comes in again, and is not led as what is sent from here.
-        sent = dict(by_home)
-        if visits := [one for one in its.connections if is_cluster_address(one.other)]:
-            director = await self._find_director()
-            sent |= {one.going: mark_of(director) for one in visits if director != self._node}
-        if sent:
-            # The other end may be here, too.
-            known = self._packets.read(Map.COMING)
-            late = {key: mark for key, mark in sent.items() if key not in known}
-            self._change({Map.AGAIN: late}, lasts_ms=LATE_MS)
 
     @_surviving()
     async def refuse(self, move: str) -> None:
@@ -303,14 +252,20 @@ class Connections:
         its = moving.find(move)
         if its is None:
             return
-        self._end_silently(its)
-        self._change(_merge(
-            {Map.COMING: {one.coming: None for one in its.list_foreign(self._node)}},
-            self._mark_coming(its.list_of(self._node), mark_of(its.source)),
-        ))  # fmt: skip
+        sockets.end(its.connections)
+        self._lead_on(its, its.source)
         await self._end(move)
 
     # -- by whose address they go ----------------------------------------------------------------
+
+    async def _tell_homes(self, its: Moving, target: int) -> None:
+        """Tell the director and the homes of the connections that the process is on `target`."""
+        for home in {one.home for one in its.connections} - {self._node, target}:
+            words = {"connections": its.list_of(home), "node": target}
+            if home:
+                await self._tell_home(home, words)
+            else:
+                await self._tell_director("address-lead", words)
 
     async def _tell_home(self, home: int, words: Message) -> None:
         try:
@@ -349,16 +304,44 @@ class Connections:
     async def _answer_lead(self, call: Call) -> Message:
         node = wire.get_int(call.body, "node", 1, MAX_NODE)
         connections = wire.get(call.body, "connections", Sequence[Connection])
-        self._change(self._mark_coming(connections, mark_of(node)))
+        self._change({Map.COMING: {one.coming: mark_of(node) for one in connections}})
         return {}
 
     # -- packets ---------------------------------------------------------------------------------
 
-    def _mark_coming(self, connections: Collection[Connection], mark: int | None) -> Marks:
-        """Return the marks for what comes to these: from other nodes, and from this one."""
-        marks = {one.coming: mark for one in connections}
-        own = {one.coming: mark for one in connections if one.home in {0, self._node}}
-        return {Map.COMING: marks, Map.GOING: own}
+    def _keep_packets(self, connections: Collection[Connection]) -> None:
+        """Keep the packets of both directions."""
+        self._change({
+            Map.COMING: {one.coming: KEPT for one in connections},
+            # On the director IPVS would pass a kept packet on, and take note of a FIN or a reset.
+            Map.GOING: {
+                one.going: LOST if is_cluster_address(one.other) else KEPT for one in connections
+            },
+            # The process may have left this node a moment ago.
+            Map.AGAIN: {one.going: None for one in connections},
+        })  # fmt: skip
+
+    def _open(self, its: Moving) -> None:
+        """Let a process of this node send and receive again."""
+        coming: dict[bytes, int | None] = {one.coming: None for one in its.connections}
+        going: dict[bytes, int | None] = {one.going: None for one in its.connections}
+        for one in its.list_foreign(self._node):
+            coming[one.coming] = HERE
+            going[one.going] = None if is_within(one.other) else mark_of(one.home)
+        self._change({Map.COMING: coming, Map.GOING: going})
+
+    def _lead_on(self, its: Moving, node: int) -> None:
+        """Lead a process's packets to `node`, and throw away the last words of its sockets here.
+
+        Only the home of a connection leads for good.
+        """
+        late = {one.coming: mark_of(node) for one in its.connections if one.home != self._node}
+        lost = {one.going: LOST for one in its.connections}
+        self._change({Map.COMING: late, Map.AGAIN: lost}, lasts_ms=LATE_MS)
+        self._change({
+            Map.COMING: {one.coming: mark_of(node) for one in its.list_of(self._node)},
+            Map.GOING: {one.going: None for one in its.connections},
+        })  # fmt: skip
 
     def _change(
         self, marks: Mapping[Map, Mapping[bytes, int | None]], *, lasts_ms: int = 0
@@ -378,15 +361,6 @@ class Connections:
         for move in set(moving.list_moves()) - set(moves):
             its = moving.find(move)
             await (self.refuse(move) if its and its.source else self.stay(move))
-
-
-def _merge(*several: Marks) -> Marks:
-    """Return all of them; of two marks for the same the last one."""
-    merged: Marks = {}
-    for marks in several:
-        for name, some in marks.items():
-            merged.setdefault(name, {}).update(some)
-    return merged
 
 
 def _mark_ports(ports: Collection[Port], mark: int | None) -> dict[bytes, int | None]:

@@ -18,7 +18,8 @@ from ssi.node.asking import Asking
 from ssi.node.cluster import Cluster
 from ssi.node.connections import sockets
 from ssi.node.connections.connection import Connection, find_node
-from ssi.node.connections.packets import Map, Packets
+from ssi.node.connections.packets import Packets
+from ssi.node.connections.rules import Map
 from ssi.node.connections.ways import HERE, node_of
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
@@ -91,7 +92,7 @@ class Leftovers:
         if ended:
             self._packets.change({
                 Map.COMING: {one.coming: None for one in ended},
-                Map.GOING: {key: None for one in ended for key in (one.coming, one.going)},
+                Map.GOING: {one.going: None for one in ended},
             })  # fmt: skip
 
     async def _answer_have(self, call: Call) -> Message:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import struct
 from collections.abc import Iterable, Mapping
 
@@ -14,8 +15,8 @@ NEW_TABLE, GET_TABLE, NEW_CHAIN, NEW_RULE, NEW_SET, NEW_ELEMENTS, GET_ELEMENTS, 
 )
 BEGIN, END = 16, 17
 
-_IPV4 = 2
-HEAD = struct.pack(">BBH", _IPV4, 0, 0)
+_BOTH_FAMILIES = 1
+HEAD = struct.pack(">BBH", _BOTH_FAMILIES, 0, 0)
 BATCH = struct.pack(">BBH", 0, 0, _TABLES >> 8)
 
 _IS_MAP, _HAS_TIMEOUTS = 8, 16
@@ -26,10 +27,12 @@ _VALUE = 1
 NETWORK, TRANSPORT = 1, 2
 """Heads of a packet."""
 
+DROP, ACCEPT = 0, 1
+
 FIRST = 8
 """The number of a register of 4 bytes; others follow."""
 
-_MARK, _DEVICE, _PROTOCOL = 3, 4, 16
+_MARK, _DEVICE, _FAMILY, _PROTOCOL = 3, 4, 15, 16
 _MARK_SIZE = 4
 
 
@@ -105,6 +108,23 @@ def load(head: int, offset: int, size: int, register: int) -> bytes:
     )
 
 
+def store(head: int, offset: int, value: bytes) -> bytes:
+    """Write `value` into the packet; checksums stay as they are."""
+    return fill(FIRST, value) + _express(
+        "payload", number(5, FIRST), number(2, head), number(3, offset), number(4, len(value))
+    )
+
+
+def fill(register: int, value: bytes) -> bytes:
+    """Set a register to `value`."""
+    return _express("immediate", number(1, register), nest(2, attribute(_VALUE, value)))
+
+
+def load_mark(register: int) -> bytes:
+    """Set a register to the mark of the packet."""
+    return _express("meta", number(1, register), number(2, _MARK))
+
+
 def load_protocol(register: int) -> bytes:
     """Have a register be the number of the protocol."""
     return _express("meta", number(1, register), number(2, _PROTOCOL))
@@ -128,18 +148,27 @@ def equal(register: int, value: bytes) -> bytes:
     return _express("cmp", number(1, register), number(2, 0), nest(3, attribute(_VALUE, value)))
 
 
-def accept_marked(mark: int) -> bytes:
-    """Let go what has a mark already."""
-    verdict = nest(2, nest(2, number(1, 1)))
+def is_family(family: socket.AddressFamily) -> bytes:
+    """Go on only with a packet of this family."""
+    return _express("meta", number(1, FIRST), number(2, _FAMILY)) + equal(FIRST, bytes([family]))
+
+
+def judge_marked(mark: int, verdict: int) -> bytes:
+    """End the chain with ACCEPT or DROP for a packet that has this mark."""
     return (
-        _express("meta", number(1, FIRST), number(2, _MARK))
+        load_mark(FIRST)
         + equal(FIRST, struct.pack("=I", mark))
-        + _express("immediate", number(1, 0), verdict)
+        + _express("immediate", number(1, 0), nest(2, nest(2, number(1, verdict))))
     )
+
+
+def set_mark(register: int) -> bytes:
+    """Mark the packet with the value of a register."""
+    return _express("meta", number(3, register), number(2, _MARK))
 
 
 def mark_by(name: str, identity: int, register: int) -> bytes:
     """Mark the packet as a map says of what is in a register; go on only if it does."""
     return _express(
         "lookup", word(1, name), number(2, register), number(3, FIRST), number(4, identity)
-    ) + _express("meta", number(3, FIRST), number(2, _MARK))
+    ) + set_mark(FIRST)

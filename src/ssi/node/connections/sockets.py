@@ -9,7 +9,7 @@ import socket
 import struct
 from collections.abc import Collection, Iterator
 
-from ssi.node.connections.connection import NUMBERS, Connection
+from ssi.node.connections.connection import NUMBERS, Connection, read_address
 from ssi.node.netlink import Netlink
 from ssi.node.process.descriptors import list_open
 from ssi.node.process.device import duplicated
@@ -22,7 +22,6 @@ _ID = struct.Struct(">HH16s16sI8s")
 _TOLD = struct.Struct("=BBBB48sIIIII")
 _ALL = 0xFFFFFFFF
 _REPAIR = 19
-_MAPPED = bytes(10) + b"\xff\xff"
 
 _BEGINS, _UNCONNECTED, _LISTENS = 3, 7, 10
 
@@ -65,11 +64,7 @@ class Socket:
 
 
 def _name(family: int, address: bytes) -> str:
-    if family == socket.AF_INET:
-        return socket.inet_ntoa(address[:4])
-    if address.startswith(_MAPPED):
-        return socket.inet_ntoa(address[-4:])
-    return socket.inet_ntop(socket.AF_INET6, address)
+    return socket.inet_ntoa(address[:4]) if family == socket.AF_INET else read_address(address)
 
 
 def list_all() -> Iterator[tuple[int, Socket]]:

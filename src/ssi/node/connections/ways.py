@@ -8,10 +8,7 @@ from ssi.common.addresses import node_address
 from ssi.node.connections.keep import DEVICE
 from ssi.node.routes import Routes, Rule
 
-SYSCTL = Path("/proc/sys/net/ipv4")
-
-DUMMY = "dummy0"
-"""It loses what is sent by it."""
+SYSCTL = Path("/proc/sys/net")
 
 PREFERENCE = 400
 """Of the rules for marks: before all others (ssi.node.address.place)."""
@@ -24,8 +21,6 @@ KEPT, LOST = HERE + 0xFF, HERE + 0xFE
 
 CRIUS = 0xC114
 """Marks what CRIU sends to a socket that it restores, as if the other end had."""
-
-EVERYWHERE = "0.0.0.0/0"
 
 _TABLES = 5000
 
@@ -49,21 +44,37 @@ class Ways:
 
     def open(self, mark: int) -> None:
         """Have a way for what has this mark; raises OSError."""
-        if mark in self._known:
+        if mark in self._known or mark == LOST:
             return
-        for interface in () if self._known else (self._interface, DEVICE):
+        with Routes() as line:
+            if not self._known:
+                self._prepare(line)
+            for ipv6 in False, True:
+                self._lead(line, mark, ipv6=ipv6)
+        self._known.add(mark)
+
+    def _prepare(self, line: Routes) -> None:
+        for interface in self._interface, DEVICE:
             # Packets by 127.0.0.1 go through the network when one end has moved. What was kept
             # comes in again, from whatever address.
             for name in "accept_local", "route_localnet":
-                (SYSCTL / "conf" / interface / name).write_text("1")
-        table = _TABLES + mark - HERE
-        with Routes() as line:
-            if mark == HERE:
-                line.set_route(EVERYWHERE, "lo", table, here=True)
-            elif node := node_of(mark):
-                line.set_route(EVERYWHERE, self._interface, table, gateway=node_address(node))
-            else:
-                line.set_route(EVERYWHERE, DEVICE if mark == KEPT else DUMMY, table)
-            for one in (mark, CRIUS) if mark == HERE else (mark,):
-                line.add_rule(Rule(PREFERENCE, table, is_ipv6=False, mark=one))
-        self._known.add(mark)
+                (SYSCTL / "ipv4/conf" / interface / name).write_text("1")
+        (SYSCTL / "ipv6/conf/all/forwarding").write_text("1")
+        # For both families. A kernel that finds a packet's socket before its route takes the route
+        # that the socket remembers, whatever the mark is, and passes no such packet on.
+        (SYSCTL / "ipv4/ip_early_demux").write_text("0")
+        for ipv6 in False, True:
+            line.defer_local(ipv6=ipv6)
+            self._lead(line, HERE, ipv6=ipv6)  # the rules give this mark to packets by ::1
+
+    def _lead(self, line: Routes, mark: int, *, ipv6: bool) -> None:
+        table, everywhere = _TABLES + mark - HERE, "::/0" if ipv6 else "0.0.0.0/0"
+        if mark == HERE:
+            line.set_route(everywhere, "lo", table, here=True)
+        elif node := node_of(mark):
+            gateway = node_address(node, ipv6=ipv6)
+            line.set_route(everywhere, self._interface, table, gateway=gateway)
+        else:
+            line.set_route(everywhere, DEVICE, table)
+        for one in (mark, CRIUS) if mark == HERE else (mark,):
+            line.add_rule(Rule(PREFERENCE, table, ipv6, mark=one))
