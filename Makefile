@@ -11,6 +11,7 @@ VENV := .venv
 # Named after the Python, so that another one (an upgrade of Debian) makes the folder anew.
 STAMP := $(VENV)/.stamp-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 PACKAGES := src/ssi/host/packages.txt
+XTERM := src/ssi/web/static/xterm
 PYTEST := $(VENV)/bin/python -P -m pytest
 # Clusters wait more than they compute: two at once on two processors take little longer than one.
 WORKERS ?= 2
@@ -35,10 +36,16 @@ help:
 
 # -- setting up --------------------------------------------------------------------------------
 
-setup: packages $(STAMP)
+# Other users cannot write bytecode here, and each of their commands would compile the sources.
+setup: packages $(STAMP) $(XTERM)
+	@$(VENV)/bin/python -P -m compileall -q src
 
 packages:
-	@tools/install-packages $(PACKAGES)
+	@tools/install-packages $(PACKAGES) $(ALSO)
+
+# All but `ssi web` works without xterm.js.
+$(XTERM):
+	-@PYTHONPATH=src $(PYTHON) -P tools/fetch_xterm.py $@
 
 $(STAMP): pyproject.toml
 	@echo 'Installing Python packages into $(VENV)'
@@ -69,6 +76,7 @@ check-cluster: $(STAMP)
 check-slow: $(STAMP)
 	$(PYTEST) -m slow tests
 
+test: ALSO = test
 test: setup
 	bin/ssi doctor || true
 	$(PYTEST) tests/lint tests/unit tests/install
@@ -80,7 +88,7 @@ test: setup
 # The installation is laid out like the checkout and needs nothing of it. As root is usual here, and
 # the checkout is a user's: nothing is written to it.
 install: export PYTHONDONTWRITEBYTECODE = 1
-install: $(STAMP)
+install: $(STAMP) $(XTERM)
 	tools/install $(PYTHON) '$(DESTDIR)' '$(LIBRARY)'
 	install -d '$(DESTDIR)$(PREFIX)/bin' '$(DESTDIR)$(BASH_COMPLETION)' '$(DESTDIR)$(ZSH_COMPLETION)' '$(DESTDIR)$(MANUAL)'
 	for name in ssi $(LINKS); do ln -sfn ../lib/ssi/bin/ssi '$(DESTDIR)$(PREFIX)/bin/'$$name; done
@@ -96,5 +104,5 @@ uninstall:
 	rm -rf '$(DESTDIR)$(LIBRARY)'
 
 clean:
-	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build
+	rm -rf $(VENV) $(XTERM) .mypy_cache .ruff_cache .pytest_cache .hypothesis build
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

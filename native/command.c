@@ -38,6 +38,9 @@ static const struct {
 	{ "onall", RELAY },
 };
 
+/* `cluster top` needs the terminal, so it is a program of the userland and no applet. */
+static const char TOP[] = "/usr/lib/ssi/cluster-top";
+
 static const int RELAYED[] = { SIGINT, SIGTERM, SIGHUP, SIGQUIT };
 
 struct session {
@@ -297,6 +300,10 @@ int main(int argc, char **argv)
 	if (argc < 1 || !argv[0])
 		return UNAVAILABLE;
 	session.name = base_name(argv[0]);
+	if (!strcmp(session.name, "cluster") && argv[1] && !strcmp(argv[1], "top")) {
+		execv(TOP, argv + 1);
+		return complain(TOP, strerror(errno));
+	}
 	session.manner = find_manner(session.name);
 	request = local_request(argv, environ, cwd ? cwd : "", mask, &size);
 	if (!request)

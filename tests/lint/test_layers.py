@@ -14,10 +14,14 @@ SOURCE = TOP / "src" / "ssi"
 
 MAY_IMPORT = {
     "common": {"common"},
-    "host": {"host", "common"},
+    "host": {"host", "monitor", "common"},
+    # These two run on the host and in a node's userland.
+    "monitor": {"monitor", "common"},
+    "top": {"top", "monitor", "api", "common"},
+    "web": {"web", "monitor", "host", "common"},
     # What a node runs is packed into the ramdisk without anything of the host's.
     "node": {"node", "common"},
-    "cli": {"cli", "host", "common"},
+    "cli": {"cli", "top", "web", "monitor", "host", "common"},
     # What a node's users import: it asks the daemon and is no part of it.
     "api": {"common"},
 }

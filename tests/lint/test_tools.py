@@ -43,7 +43,7 @@ def test_codespell_finds_nothing() -> None:
     folders = [name for name in ("docs", "image", "native", "README.md") if (TOP / name).exists()]
     # These are names of programs, and some of the kernel's.
     names = "chage,filp,iif,iput,passt,pasta,sems"
-    check_tool("codespell", "--ignore-words-list", names, *PYTHON, *folders)
+    check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *folders)
 
 
 @pytest.mark.parametrize("source", sorted(NATIVE.glob("**/*.c")), ids=lambda path: path.name)

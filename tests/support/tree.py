@@ -13,7 +13,7 @@ import pytest
 
 from ssi.host.paths import TOP
 
-NOT_OURS = {"__pycache__", ".venv", ".git", "build"}
+NOT_OURS = {"__pycache__", ".venv", ".git", "build", "xterm"}
 HIDDEN_BUT_OURS = {".ci", ".gitignore"}
 
 
@@ -45,7 +45,7 @@ def find_tool(name: str, package: str) -> str:
     found = shutil.which(name, path=folders)
     if found:
         return found
-    missing = f"{name} is missing: install {package}, or run `make setup`"
+    missing = f"{name} is missing: install {package}, or run `make setup ALSO=test`"
     if os.environ.get("CI"):
         pytest.fail(missing)
     pytest.skip(missing)

@@ -35,6 +35,8 @@ COMPLETED = {
     ("cp", "cluster"): CLUSTERS, ("cp", "sources"): shtab.FILE, ("cp", "target"): shtab.FILE,
     ("ps", "cluster"): CLUSTERS, ("kill", "cluster"): CLUSTERS,
     ("migrate", "cluster"): CLUSTERS, ("migrate", "node"): NODES,
+    ("top", "cluster"): CLUSTERS, ("events", "cluster"): CLUSTERS, ("web", "cluster"): CLUSTERS,
+    ("web", "cert"): shtab.FILE, ("web", "key"): shtab.FILE, ("web", "password_file"): shtab.FILE,
     ("logs", "cluster"): KEPT, ("logs", "nodes"): NODES,
     ("publish", "cluster"): CLUSTERS, ("net", "cluster"): CLUSTERS, ("clean", "kept"): KEPT,
 }  # fmt: skip

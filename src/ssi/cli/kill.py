@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import argparse
 import re
-import signal
 
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
+from ssi.common.signals import parse_signal
 from ssi.host.cluster.processes import list_ready
 from ssi.host.cluster.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
@@ -24,17 +24,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-s", "--signal", metavar="SIGNAL", default="TERM",
                         help="its name or number (default TERM; 0 only asks)")  # fmt: skip
     parser.add_argument("pids", metavar="PID", nargs="+", help="as `ssi ps` shows it")
-
-
-def parse_signal(text: str) -> int:
-    """Return the number of a signal, or raise UsageError."""
-    if re.fullmatch("[0-9]{1,2}", text) and int(text) < signal.NSIG:
-        return int(text)
-    name = text.upper()
-    try:
-        return signal.Signals[name if name.startswith("SIG") else f"SIG{name}"]
-    except KeyError:
-        raise UsageError(f"{text!r} is no signal", hint="say for example HUP or 1") from None
 
 
 def parse_pid(text: str, hint: str = OWN) -> int:

@@ -12,6 +12,7 @@ import dataclasses
 
 from ssi.cli.output import add_json, print_json, talk
 from ssi.cli.table import print_table
+from ssi.common.textfile import make_printable
 from ssi.host.cluster.processes import list_processes
 from ssi.host.cluster.spec import choose_running, parse_cluster
 
@@ -38,11 +39,6 @@ def render_time(time_s: float) -> str:
     return f"{minutes}:{seconds:02}"
 
 
-def render_command(command: str) -> str:
-    """Return a command as one line, whatever is in it."""
-    return "".join(each if each.isprintable() else "?" for each in command)
-
-
 def run(args: argparse.Namespace) -> int:
     """List the processes; return 69 if a node does not tell its."""
     place = choose_running(args.cluster)
@@ -54,7 +50,7 @@ def run(args: argparse.Namespace) -> int:
         print_table(
             [{**{key: str(value) for key, value in row.items()},
               "time": render_time(row["time_s"]),
-              "command": render_command(row["command"])} for row in rows],
+              "command": make_printable(row["command"])} for row in rows],
             HEADINGS, numbers=NUMBERS, cut=True,
         )  # fmt: skip
     for node, why in silent.items():

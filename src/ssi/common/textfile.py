@@ -37,3 +37,10 @@ def split_lines(text: str) -> list[str]:
 def read_text(path: Path) -> str:
     """Return the text of the file at `path`; raises OSError."""
     return decode_text(path.read_bytes())
+
+
+def make_printable(text: str) -> str:
+    """Return `text` as one line that cannot steer a terminal."""
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() else "?" for each in text)

@@ -30,7 +30,7 @@ BUILD_MIB = 4 * 1024
 KEEP_MIB = 1536
 """A cluster's root and swap, when the file system cannot share blocks with the cached one."""
 
-MODULES = ("rich", "shtab", "zstandard")
+MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
 
 SOCKET_PATH_BYTES = 107
 LONGEST_SOCKET = "10001/uml/n127-4194304-9999.notify"

@@ -38,6 +38,7 @@ from ssi.node.leveller.service import Leveller
 from ssi.node.local import LocalServer
 from ssi.node.logs import NodeLog
 from ssi.node.members import Members
+from ssi.node.monitor.feed import Feed
 from ssi.node.proc.control import Control
 from ssi.node.proc.service import Proc
 from ssi.node.rootlog import RootLog
@@ -92,7 +93,8 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
             Onall(ics, cluster), ProcessApplets(space.foreign, space.places, launcher),
             Onnode(cluster, ics, space, leveller), Fastnode(leveller.loads),
             Loadlevel(cluster, leveller),
-            Migrate(space.departures, space.obstacles, space.members),
+            Migrate(space.departures, space.obstacles, space.members, space.pinning),
+            Feed(settings.interface, cluster, ics, space),
             SavedApplets(space.saves, space.restarts),
         ):  # fmt: skip
             applets.register(local)

@@ -18,6 +18,7 @@ from ssi.node.migration.files import Files
 from ssi.node.migration.members import Members
 from ssi.node.migration.obstacles import Obstacles
 from ssi.node.migration.pagers import Pagers
+from ssi.node.migration.pinning import Pinning
 from ssi.node.migration.restarts import Restarts
 from ssi.node.migration.saves import Saves
 from ssi.node.porter.porter import Porter
@@ -73,6 +74,7 @@ class ProcessSpace:
         self.departures = Departures(
             self.foreign, family, files, dumps, self.obstacles, self.connections, ics
         )
+        self.pinning = Pinning(self.foreign, self.bodies, self.departures, ics)
         self.saves = Saves(self.foreign, self.places, dumps, self.obstacles, ics)
         self.restarts = Restarts(self.foreign, self.asking, self.places, self._barrier, ics)
         self.members = Members(cluster, self.asking, self.places, ics)

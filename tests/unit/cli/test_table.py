@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from ssi.cli.ps import render_command
 from ssi.cli.table import print_table
+from ssi.common.textfile import make_printable
 
 HEADINGS = {"pid": "PID", "command": "COMMAND"}
 
@@ -34,4 +34,4 @@ def test_a_terminal_shows_what_it_has_room_for(
 
 
 def test_a_command_is_one_line() -> None:
-    assert render_command("sh -c a\nb\t\x1b[2J \u5b57") == "sh -c a?b??[2J \u5b57"
+    assert make_printable("sh -c a\nb\t\x1b[2J \u5b57") == "sh -c a?b??[2J \u5b57"

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from ssi.cli.kill import parse_pid, parse_signal
+from ssi.cli.kill import parse_pid
 from ssi.cli.ps import render_time
 from ssi.common.errors import ProtocolError, UsageError
+from ssi.common.signals import parse_signal
+from ssi.common.users import parse_users
 from ssi.common.wire import encode
-from ssi.host.cluster.processes import Process, parse_processes, parse_users
+from ssi.host.cluster.processes import Process, parse_processes
 
 GOOD = {
     "pid": 65537, "ppid": 1, "uid": 1001, "state": "S", "time_s": 61.5, "command": "sleep 9",

@@ -56,7 +56,7 @@ def nodes() -> Nodes:
 def running(tmp_path: Path, nodes: Nodes) -> Iterator[Serving]:
     parts = cast("Any", nodes)
     with serving(tmp_path) as found:
-        Migrate(parts, parts, parts).register(found.server)
+        Migrate(parts, parts, parts, parts).register(found.server)
         yield found
 
 

@@ -47,17 +47,19 @@ async def connect(place: ClusterPlace) -> AsyncIterator[Line]:
         await line.close()
 
 
-async def converse(line: Line, request: Mapping[str, object], hear: Hear) -> dict[str, Any]:
+async def converse(
+    line: Line, request: Mapping[str, object], hear: Hear, *, notices: bool = True
+) -> dict[str, Any]:
     """Send `request`, hand what comes to `hear` until the answer, and return that.
 
-    Notices of what happens to the cluster meanwhile go to standard error.
+    With `notices`, the supervisor's notices of lost nodes and the like go to standard error.
     """
     await line.send({**request, "person": sys.stderr.isatty()})
     while (message := await line.receive()) is not None:
         wire.raise_error(message)
         if message.get("is") == "done":
             return message
-        if message.get("is") == "notice":
+        if notices and message.get("is") == "notice":
             # A terminal may be a console's, which does not return for a new line by itself.
             end = "\r\n" if sys.stderr.isatty() else "\n"
             sys.stderr.write(f"ssi: {wire.get_text(message, 'text')}{end}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import logging
 import os
@@ -21,7 +22,7 @@ from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.relays import Commands, run_console
 from ssi.host.cluster.room import explain_room
 from ssi.host.cluster.supervisor import LEAVE_S, Supervisor
-from ssi.host.net.faults import Faults
+from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import Published
 
 logger = logging.getLogger(__name__)
@@ -60,7 +61,7 @@ class Control:
         self._requests: dict[str, Callable[[Line, Message], Awaitable[Answer | None]]] = {
             "start": self._start, "add": self._boot, "rm": self._rm, "stop": self._stop,
             "status": self._status, "exec": self._commands.run, "console": self._console,
-            "net": self._net, "publish": self._publish,
+            "net": self._net, "publish": self._publish, "facts": self._facts,
         }  # fmt: skip
 
     async def serve(self, ready: int) -> None:
@@ -72,7 +73,8 @@ class Control:
         os.close(ready)
         # Whoever started us may have died before he could say what for.
         asyncio.get_running_loop().call_later(BEGIN_S, self._end_unless_begun)
-        async with server:
+        # Not `async with`: since Python 3.12 that waits for all clients, and monitors stay.
+        with contextlib.closing(server):
             await self.finished.wait()
 
     def _end_unless_begun(self) -> None:
@@ -95,8 +97,8 @@ class Control:
         name = wire.get_text(request, "do")
         if name not in self._requests:
             raise ProtocolError(f"unknown request {name!r:.40}")
-        # A console is somebody's screen, and `ssi ls` shows losses itself.
-        if name not in {"console", "status"}:
+        # A console is somebody's screen, and `ssi ls` and monitors show losses themselves.
+        if name not in {"console", "status", "facts"}:
             tell = self._commands.tell if name == "exec" else _tell
             client = _Client(partial(tell, line), request.get("person") is True)
             self._clients[line] = client
@@ -187,6 +189,30 @@ class Control:
             "nodes": [{**m.row(), "trouble": m.trouble or room} for _, m in members],
             "published": self._supervisor.list_published(),
             "lost": [loss.row() for _, loss in sorted(self._supervisor.losses.items())],
+        }
+
+    async def _facts(self, line: Line, _: Message) -> None:
+        """Tell a monitor the host's facts whenever they change, until the monitor goes."""
+        async with asyncio.TaskGroup() as group:
+            telling = group.create_task(self._tell_facts(line))
+            await line.read()
+            telling.cancel()
+
+    async def _tell_facts(self, line: Line) -> None:
+        told = None
+        while True:
+            if (facts := self._list_facts()) == told:
+                await self._supervisor.changes.wait()
+            else:
+                await line.send(told := facts)
+
+    def _list_facts(self) -> Message:
+        members, faults = self._supervisor.members, self._supervisor.faults
+        lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
+        return {
+            "phases": {node: member.phase for node, member in members.items()},
+            "troubles": lost | {node: one.trouble for node, one in members.items() if one.trouble},
+            "faults": [] if faults == Faults() else render_faults(faults),
         }
 
     async def _console(self, line: Line, request: Message) -> Answer:

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Mapping
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
+from ssi.common.users import parse_users
 from ssi.host.cluster.client import ask
-from ssi.host.cluster.remote import collect_output
+from ssi.host.cluster.running import collect_output
 from ssi.host.cluster.spec import ClusterPlace
 
 WITHIN_S = 20.0
@@ -43,16 +44,6 @@ def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Pr
             wire.get_text(message, "command"),
         ))  # fmt: skip
     return found
-
-
-def parse_users(text: bytes) -> dict[int, str]:
-    """Return names by user IDs from a passwd file; of two names, the first."""
-    users: dict[int, str] = {}
-    for line in text.decode(errors="replace").splitlines():
-        fields = line.split(":")
-        if len(fields) > 2 and fields[2].isascii() and fields[2].isdigit():
-            users.setdefault(int(fields[2]), fields[0])
-    return users
 
 
 def list_ready(place: ClusterPlace) -> list[int]:

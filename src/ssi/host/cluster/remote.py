@@ -19,7 +19,7 @@ from ssi.common import packets, wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.packets import Kind, Packet, Used
 from ssi.common.wire import Message
-from ssi.host.cluster.client import connect, explain_missing
+from ssi.host.cluster.client import explain_missing
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.terminal import raw_terminal
 
@@ -54,19 +54,21 @@ def _start(place: ClusterPlace, node: int) -> socket.socket:
     except OSError as error:
         connection.close()
         raise explain_missing(place, error) from error
-    connection.sendall(wire.encode(_request(node)))
+    connection.sendall(wire.encode(make_request(node)))
     return connection
 
 
-def _request(node: int) -> Message:
+def make_request(node: int) -> Message:
+    """Return the request for a command on `node`."""
     return {"do": "exec", "node": node, "person": sys.stderr.isatty()}
 
 
-def _show_notice(packet: Packet, end: str = "\n") -> None:
+def show_notice(packet: Packet, end: str = "\n") -> None:
+    """Write a notice of the supervisor to standard error."""
     sys.stderr.write(f"ssi: {wire.get_text(packets.parse_object(packet), 'text')}{end}")
 
 
-class _Answers:
+class Answers:
     """What the supervisor says: packets, or before the first one a message that is an error."""
 
     def __init__(self) -> None:
@@ -153,7 +155,7 @@ class _Session:
     def __init__(self, connection: socket.socket, manner: Manner) -> None:
         self._connection = connection
         self._manner = manner
-        self._answers = _Answers()
+        self._answers = Answers()
         self._input = _Input(manner.streams[0], open_=manner.input)
         self._used = {kind: Used() for kind in _OUTPUTS}
         self._outbox: deque[bytes] = deque()
@@ -245,39 +247,12 @@ class _Session:
             if given := self._used[packet.kind].add(len(packet.data)):
                 self._send(packets.encode_credit(packet.kind, given))
         elif packet.kind is Kind.NOTICE:
-            _show_notice(packet, "\r\n" if self._manner.terminal else "\n")
+            show_notice(packet, "\r\n" if self._manner.terminal else "\n")
         elif packet.kind is Kind.CREDIT:
             self._input.add(packets.parse_credit(packet)[1])
         elif packet.kind is Kind.ENDED:
             self.ended = packets.parse_object(packet)
             wire.raise_error(self.ended)
-
-
-async def collect_output(place: ClusterPlace, node: int, argv: list[str]) -> bytes:
-    """Run `argv` on `node`, without input; return what it printed.
-
-    Raises SsiError when it fails, with what it said; NodeLost when the node dies.
-    """
-    written = {kind: bytearray() for kind in _OUTPUTS}
-    answers, ended = _Answers(), None
-    async with connect(place) as line:
-        line.post(_request(node))
-        line.write(packets.encode_run(argv, {"ramdisk": False, "counted": False}))
-        line.write(Packet(Kind.STDIN, 0, b"").encode())
-        while ended is None:
-            for packet in answers.feed(await line.read()):
-                if packet.kind in written:
-                    written[packet.kind] += packet.data
-                    line.write(packets.encode_credit(packet.kind, len(packet.data)))
-                elif packet.kind is Kind.NOTICE:
-                    _show_notice(packet)
-                elif packet.kind is Kind.ENDED:
-                    ended = packets.parse_object(packet)
-    wire.raise_error(ended)
-    if ended.get("status") != 0:
-        said = written[Kind.STDERR].decode(errors="replace").strip()
-        raise SsiError(said or str(ended.get("why") or f"{argv[0]} failed"))
-    return bytes(written[Kind.STDOUT])
 
 
 def _open_missing() -> None:

@@ -367,6 +367,7 @@ class Supervisor:
         """Let the network have these faults and no others."""
         await self.switch.apply(faults)
         self.faults = faults
+        self.changes.tell()
 
     async def watch_switch(self) -> None:
         """Follow the switch; raises SwitchLost at its end, without which the cluster is nothing."""

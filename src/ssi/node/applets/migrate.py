@@ -1,4 +1,4 @@
-"""migrate: move processes to another node, or say what keeps them."""
+"""migrate: move processes to another node, pin them, or say what keeps them."""
 
 from __future__ import annotations
 
@@ -15,13 +15,17 @@ from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.departures import Departures
 from ssi.node.migration.members import Kind, Members
 from ssi.node.migration.obstacles import Obstacles
+from ssi.node.migration.pinning import Pinning
 from ssi.node.process.caller import Caller, read_caller
 
 
 class Migrate:
     """The command."""
 
-    def __init__(self, departures: Departures, obstacles: Obstacles, members: Members) -> None:
+    def __init__(
+        self, departures: Departures, obstacles: Obstacles, members: Members, pinning: Pinning
+    ) -> None:
+        self._pinning = pinning
         self._departures = departures
         self._obstacles = obstacles
         self._members = members
@@ -34,12 +38,14 @@ class Migrate:
     async def run(self, options: Namespace, request: Request, output: Output) -> int:
         """Move one process after the other; each that stays is told, and the rest go on."""
         caller = read_caller(request.pid)
-        words = [options.node, *options.pid] if options.check else options.pid
+        words = [options.node, *options.pid] if options.instead else options.pid
         numbers = list(map(parse_pid, words))
         if not numbers:
             raise UsageError("which process?", hint="migrate --help")
-        if options.check:
+        if options.instead == "check":
             act = functools.partial(self._check, caller=caller, output=output)
+        elif options.instead:
+            act = functools.partial(self._pin, caller=caller, pinned=options.instead == "pin")
         else:
             act = functools.partial(
                 self._move, node=parse_node(options.node), caller=caller, whole=options.whole
@@ -75,6 +81,10 @@ class Migrate:
         await self._departures.move(pid, node, caller, whole=whole)
         return 0
 
+    async def _pin(self, pid: int, caller: Caller, *, pinned: bool) -> int:
+        await self._pinning.change(pid, caller, pinned=pinned)
+        return 0
+
     async def _check(self, pid: int, caller: Caller, output: Output) -> int:
         found = await self._obstacles.ask(pid, caller)
         lines = [f"{pid}: {line}\n" for line in found] or [f"{pid} can move\n"]
@@ -96,8 +106,19 @@ _KINDS = {"group": Kind.GROUP, "session": Kind.SESSION}
 
 def _parser() -> Parser:
     parser = Parser("migrate", "Move processes to NODE. Each goes on there as if nothing were.")
-    parser.usage = "migrate [-w] [-g | -s] NODE PID...\n       migrate --check [-g | -s] PID..."
-    parser.add_argument("--check", action="store_true", help="only say what keeps each of them")
+    parser.usage = (
+        "migrate [-w] [-g | -s] NODE PID...\n"
+        "       migrate --check | --pin | --unpin [-g | -s] PID..."
+    )
+    instead = parser.add_mutually_exclusive_group()
+    for name, text in (
+        ("check", "only say what keeps each of them"),
+        ("pin", "keep each process on its node"),
+        ("unpin", "let each pinned process move again"),
+    ):
+        instead.add_argument(
+            f"--{name}", dest="instead", action="store_const", const=name, help=text
+        )
     parser.add_argument("-w", "--whole", action="store_true",
                         help="with all its memory before it goes on")  # fmt: skip
     whom = parser.add_mutually_exclusive_group()

@@ -181,6 +181,7 @@ def _plain_parser(name: str, description: str, words: Iterable[str]) -> Parser:
 
 def _cluster_parser() -> Parser:
     parser = Parser("cluster", "Print which nodes are up, as 1-3,7.", json=True)
+    parser.epilog = "`cluster top` shows nodes, processes and events as they change."
     more = parser.add_mutually_exclusive_group()
     more.add_argument(
         "-v", dest="verbose", action="store_true", help="show all nodes, those that are lost, too"

@@ -302,7 +302,9 @@ class Arrivals:
             if not goes_on:
                 arrival.restorer.kill()
             await arrival.restorer.wait_end()
-        if not goes_on:
+        if goes_on:
+            self._places.tell_arrival(arrival.pid, arrival.source)
+        else:
             if body:
                 await self._end_body(body)
             await self._end_helpers(arrival.move)

@@ -84,6 +84,10 @@ class Departures:
         """Those that are under way."""
         return set(self._all)
 
+    def is_leaving(self, pid: int) -> bool:
+        """Tell whether a move of a process of this node is under way."""
+        return pid in self._wanted
+
     # -- who wants a move ------------------------------------------------------------------------
 
     async def move(self, pid: int, target: int, caller: Caller, *, whole: bool = False) -> None:

@@ -35,12 +35,14 @@ from ssi.node.process.caller import MAX_PID, Caller, read_caller
 from ssi.node.process.descriptors import SHARED_MEMORY, find_sharers, is_on_root, list_open
 from ssi.node.process.device import duplicated
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.pins import is_pinned
+from ssi.node.process.pins import BY_ONNODE, find_pin
 from ssi.node.process.places import Places
 from ssi.node.processes import is_ending, read_stat, read_status
 from ssi.node.root import SYSROOT, USERLAND
 from ssi.node.smallfiles import read_bytes, read_record
 from ssi.node.waiting import by_own_thread
+
+KEPT_ALIVE = "keepalive runs it here (`spawndaemon -U` registers what may move)"
 
 WITHIN_S = 5.0
 MOST = 20
@@ -128,10 +130,10 @@ class Obstacles(Inquiry):
         """
         body = self._places.bodies.find(pid)
         pinned = []
-        if to_leave and ((body and body.pinned) or is_pinned(pid)):
-            pinned.append("it is pinned (onnode -p)")
+        if to_leave and (command := BY_ONNODE if body and body.pinned else find_pin(pid)):
+            pinned.append(f"it is pinned ({command})")
         if to_leave and family.is_pinned(pid):
-            pinned.append("keepalive runs it here (`spawndaemon -U` registers what may move)")
+            pinned.append(KEPT_ALIVE)
         if found := await threads.find_obstacles(pid):
             return pinned + found
         try:

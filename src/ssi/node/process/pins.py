@@ -1,6 +1,6 @@
-"""Processes that `onnode -p` has begun on the node that the caller was on.
+"""Processes that are pinned to this node.
 
-Of one that comes from another node its body knows that (`ssi.node.process.body`).
+A body that `onnode -p` has begun from another node has its pin in `ssi.node.process.body`.
 """
 
 from __future__ import annotations
@@ -10,22 +10,36 @@ from pathlib import Path
 from ssi.node.processes import start_of
 
 FOLDER = Path("/run/ssi/pins")
-"""A file for each, called by its PID: when it began. The next daemon finds them there."""
+"""A file for each PID, which the next ssid finds: the process's start, and the command."""
+
+BY_ONNODE = "onnode -p"
 
 
-def pin_process(pid: int) -> None:
+def pin_process(pid: int, command: str = BY_ONNODE) -> None:
     """Have a process stay on this node, whatever program it becomes; raises OSError."""
     begun = start_of(pid)
     FOLDER.mkdir(exist_ok=True)
     for path in FOLDER.iterdir():
-        if not is_pinned(int(path.name)):
+        if not find_pin(int(path.name)):
             path.unlink()
-    (FOLDER / str(pid)).write_text(str(begun))
+    (FOLDER / str(pid)).write_text(f"{begun} {command}")
 
 
-def is_pinned(pid: int) -> bool:
-    """Tell whether a process has been pinned so."""
+def unpin_process(pid: int) -> None:
+    """Let a process move again."""
+    (FOLDER / str(pid)).unlink(missing_ok=True)
+
+
+def find_pin(pid: int) -> str:
+    """Return the command that has pinned a process, "" if none has."""
     try:
-        return (FOLDER / str(pid)).read_text() == str(start_of(pid))
+        begun, _, command = (FOLDER / str(pid)).read_text().partition(" ")
+        return command if begun == str(start_of(pid)) else ""
     except OSError:
-        return False
+        return ""
+
+
+def list_pinned() -> set[int]:
+    """Return the PIDs of all pinned processes."""
+    paths = FOLDER.iterdir() if FOLDER.exists() else ()
+    return set(filter(find_pin, (int(path.name) for path in paths)))

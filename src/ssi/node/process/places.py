@@ -25,11 +25,18 @@ class Places:
         """Processes that only keep the memory of one that has left."""
         self.on_move: list[Callable[[int], Awaitable[None]]] = []
         """Hear of a process that is about to be here, or no more."""
+        self.on_arrival: list[Callable[[int, int], None]] = []
+        """Hear the PID and the former node of each process that has moved here."""
 
     async def tell_move(self, pid: int) -> None:
         """Have everybody forget where process `pid` was."""
         for hear in self.on_move:
             await hear(pid)
+
+    def tell_arrival(self, pid: int, former: int) -> None:
+        """Tell the hearers that process `pid` has come from node `former`."""
+        for hear in self.on_arrival:
+            hear(pid, former)
 
     def find(self, pid: int) -> int:
         """Return the node to ask about process `pid`: this one if it can only be here."""

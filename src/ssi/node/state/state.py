@@ -14,6 +14,7 @@ from ssi.node.state.objects import Objects
 from ssi.node.state.registers import Registers
 from ssi.node.state.replica import Machine
 from ssi.node.state.services import Services
+from ssi.node.state.timeline import Timeline
 from ssi.node.state.view import View
 
 
@@ -29,6 +30,7 @@ class State:
     keepalive: Keepalive = dataclasses.field(default_factory=Keepalive)
     listeners: Listeners = dataclasses.field(default_factory=Listeners)
     addresses: Addresses = dataclasses.field(default_factory=Addresses)
+    timeline: Timeline = dataclasses.field(default_factory=Timeline)
 
 
 ALONE = ("view", "registers")
@@ -39,7 +41,12 @@ def _apply(state: State, _: int, operation: Message) -> State:
     part = wire.get_word(operation, "on", [field.name for field in dataclasses.fields(state)])
     known = () if part in ALONE else (state.view,)
     changed = getattr(state, part).apply(operation, *known)
-    return dataclasses.replace(state, **{part: changed})
+    parts = {part: changed}
+    if part == "view":
+        parts["timeline"] = state.timeline.follow_view(state.view, changed)
+    elif part == "keepalive":
+        parts["timeline"] = state.timeline.follow_keepalive(state.keepalive, changed, state.view)
+    return dataclasses.replace(state, **parts)
 
 
 MACHINE = Machine(State, State(), _apply)

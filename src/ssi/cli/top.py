@@ -1,0 +1,26 @@
+"""`ssi top`: show the nodes, processes and events of a cluster in this terminal.
+
+Keys signal, move and pin processes, and add and crash nodes; ? lists the keys. In a node the same
+screen is `cluster top`. NO_COLOR in the environment turns colours off.
+"""
+
+from __future__ import annotations
+
+import argparse
+
+from ssi.cli.request import cluster_option
+from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.spec import choose_running
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    cluster_option(parser)
+    parser.add_argument("--tour", action="store_true", help="begin with the guided tour")
+
+
+def run(args: argparse.Namespace) -> int:
+    """Show the screen until the user quits."""
+    from ssi.top.app import run_top  # noqa: PLC0415 - `ssi -h` need not load urwid
+
+    run_top(HostAccess(choose_running(args.cluster)), tour=args.tour)
+    return 0

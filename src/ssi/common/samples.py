@@ -1,0 +1,63 @@
+"""Samples: the figures of all nodes and processes at one moment."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Natural
+
+EVERY_S = 2.0
+"""ssid sends a monitor a sample so often."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Usage:
+    """The figures of a node."""
+
+    loadavg: float
+    cpu: Natural
+    """Per cent of all processors of the node."""
+    used_kib: Natural
+    total_kib: Natural
+    disk: Natural
+    """Bytes a second, read and written."""
+    network: Natural
+    """Bytes a second, received and sent."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Node:
+    """A node of the view; a node that is dead or does not answer has no usage."""
+
+    node: NodeNumber
+    state: str
+    usage: Usage | None = None
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Process:
+    """A process of the userland."""
+
+    pid: Natural
+    ppid: Natural
+    node: NodeNumber
+    home: NodeNumber
+    uid: Natural
+    state: str
+    cpu: Natural
+    """Per cent of one processor."""
+    memory_kib: Natural
+    pinned: bool
+    command: str
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Sample:
+    """The whole cluster."""
+
+    view: Natural = 0
+    init_node: Natural = 0
+    nodes: Sequence[Node] = ()
+    processes: Sequence[Process] = ()

@@ -1,0 +1,53 @@
+"""The access of monitors that run on the host: all requests go to the supervisor."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from ssi.common import wire
+from ssi.common.errors import NodeLost, SsiError
+from ssi.common.nodes import parse_node
+from ssi.common.wire import Message
+from ssi.host.cluster.client import connect, converse
+from ssi.host.cluster.running import running
+from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.net.faults import Faults, parse_faults
+from ssi.monitor.access import Access, ClusterEnded, Hear, HostFacts
+
+
+class HostAccess(Access):
+    """Commands run as root on the lowest node that is up."""
+
+    def __init__(self, place: ClusterPlace) -> None:
+        self.name = f"cluster {place.id}"
+        self.place = place
+        self._changing_faults = asyncio.Lock()
+
+    async def run(self, argv: Sequence[str], hear: Hear, *, turn: int = 0) -> None:
+        try:
+            status = await self._request({"do": "status"})
+        except SsiError as error:
+            raise ClusterEnded(f"{self.name} has ended") from error
+        ready = [node["node"] for node in status["nodes"] if node["state"] == "ready"]
+        if not ready:
+            raise NodeLost("no node is up")
+        async with running(self.place, ready[turn % len(ready)], argv) as command:
+            async for data in command.read():
+                hear(data)
+
+    async def follow_host(self, hear: Callable[[HostFacts], None]) -> None:
+        async with connect(self.place) as line:
+            await converse(line, {"do": "facts"}, lambda told: hear(wire.load(HostFacts, told)))
+
+    async def control(self, verb: str, *words: str) -> None:
+        if verb != "net":
+            await self._request({"do": verb, "nodes": [parse_node(word) for word in words]})
+            return
+        async with self._changing_faults:
+            now = Faults.from_json((await self._request({"do": "net"})).get("faults"))
+            await self._request({"do": "net", "faults": parse_faults(words, now).to_json()})
+
+    async def _request(self, request: Message) -> Message:
+        async with connect(self.place) as line:
+            return await converse(line, request, lambda _: None, notices=False)

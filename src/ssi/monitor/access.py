@@ -1,0 +1,102 @@
+"""Access: how a monitor reaches its cluster, from the host or from a node."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import contextlib
+import dataclasses
+import os
+import signal
+from collections.abc import Callable, Mapping, Sequence
+
+from ssi.common.errors import SsiError
+from ssi.common.nodes import NodeNumber
+
+CHUNK = 64 * 1024
+
+Hear = Callable[[bytes], None]
+
+
+class ClusterEnded(SsiError):
+    """The cluster does not run any more."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class HostFacts:
+    """The facts that only the supervisor knows."""
+
+    phases: Mapping[NodeNumber, str]
+    """Of the nodes whose kernels run."""
+    troubles: Mapping[NodeNumber, str]
+    """The reasons why nodes wait or were lost."""
+    faults: Sequence[str]
+
+
+class Access(abc.ABC):
+    """All methods raise SsiError."""
+
+    name: str
+    """Of the cluster, for a title."""
+    node = 0
+    """The node that runs the commands; 0 for the lowest member."""
+
+    @abc.abstractmethod
+    async def run(self, argv: Sequence[str], hear: Hear, *, turn: int = 0) -> None:
+        """Run a command in a node and give its output to `hear`; each turn tries another node."""
+
+    @abc.abstractmethod
+    async def follow_host(self, hear: Callable[[HostFacts], None]) -> None:
+        """Give the supervisor's facts to `hear` whenever they change."""
+
+    @abc.abstractmethod
+    async def control(self, verb: str, *words: str) -> None:
+        """Do the work of `ssi add`, `ssi rm` or `ssi net`."""
+
+    async def ask(self, *argv: str) -> str:
+        """Run a command in a node; return its output."""
+        output = bytearray()
+        await self.run(argv, output.extend)
+        return output.decode(errors="replace")
+
+
+class NodeAccess(Access):
+    """The access of `cluster top`: commands run on this node, with the user's own rights."""
+
+    def __init__(self, node: int) -> None:
+        self.node = node
+        self.name = f"cluster of node{node}"
+
+    async def run(self, argv: Sequence[str], hear: Hear, *, turn: int = 0) -> None:  # noqa: ARG002
+        pipe = asyncio.subprocess.PIPE
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *argv, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe,
+                start_new_session=True,
+            )  # fmt: skip
+        except OSError as error:
+            raise SsiError(f"{argv[0]}: {error.strerror}") from error
+        assert process.stdout
+        try:
+            while data := await process.stdout.read(CHUNK):
+                hear(data)
+            _, errors = await process.communicate()
+        except BaseException:
+            await _hang_up(process)
+            raise
+        if process.returncode:
+            said = errors.decode(errors="replace").strip()
+            raise SsiError(said or f"{argv[0]} ended with status {process.returncode}")
+
+    async def follow_host(self, hear: Callable[[HostFacts], None]) -> None:
+        """A node does not reach the supervisor."""
+
+    async def control(self, verb: str, *words: str) -> None:
+        raise SsiError(f"only the host can do that: type `ssi {verb} {' '.join(words)}` there")
+
+
+async def _hang_up(process: asyncio.subprocess.Process) -> None:
+    with contextlib.suppress(OSError, TimeoutError):  # the command has ended, or ignores SIGHUP
+        os.killpg(process.pid, signal.SIGHUP)
+        async with asyncio.timeout(1):
+            await process.communicate()

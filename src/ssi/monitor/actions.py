@@ -1,0 +1,104 @@
+"""Actions: each key and button of a monitor runs a command that the user could have typed."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import enum
+
+from ssi.common.errors import SsiError, TimedOut, UsageError
+from ssi.common.nodes import parse_node, parse_nodes
+from ssi.common.signals import parse_signal
+from ssi.common.wire import Natural
+from ssi.monitor.access import Access
+
+WITHIN_S = 120.0
+SLOW = "50ms"
+
+
+class Verb(enum.StrEnum):
+    """The kinds of actions."""
+
+    SIGNAL = "signal"
+    MOVE = "move"
+    PIN = "pin"
+    UNPIN = "unpin"
+    WHY = "why"
+    ADD = "add"
+    CRASH = "crash"
+    CUT = "cut"
+    SLOW = "slow"
+    HEAL = "heal"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Action:
+    """`word` is a node or a signal, as the user gave it."""
+
+    verb: Verb
+    word: str = ""
+    pid: Natural = 0
+
+
+async def perform(access: Access, action: Action) -> str:
+    """Return the result in words for the user; raises SsiError."""
+    is_of_process = action.verb in {Verb.SIGNAL, Verb.MOVE, Verb.PIN, Verb.UNPIN, Verb.WHY}
+    try:
+        async with asyncio.timeout(WITHIN_S):
+            return await (_act_on_process if is_of_process else _act_on_nodes)(access, action)
+    except TimeoutError:
+        raise TimedOut(f"{action.verb}: no answer within {WITHIN_S:.0f} s") from None
+
+
+async def _act_on_process(access: Access, action: Action) -> str:
+    if not action.pid:
+        raise UsageError("no process is selected")
+    pid = str(action.pid)
+    match action.verb:
+        case Verb.SIGNAL:
+            number = parse_signal(action.word)
+            await access.ask("kill", "-s", str(int(number)), "--", pid)
+            return f"Process {pid} got signal {action.word.upper()}."
+        case Verb.MOVE:
+            node = parse_node(action.word)
+            await access.ask("migrate", str(node), pid)
+            return f"Process {pid} runs on node{node}."
+        case Verb.WHY:
+            return await _explain(access, pid)
+        case verb:
+            await access.ask("migrate", f"--{verb}", pid)
+            return f"Process {pid} is {verb}ned."
+
+
+async def _explain(access: Access, pid: str) -> str:
+    output = bytearray()
+    try:
+        await access.run(["migrate", "--check", pid], output.extend)
+    except SsiError:
+        if not output:
+            raise
+        lines = output.decode(errors="replace").splitlines()
+        reasons = "; ".join(line.removeprefix(f"{pid}: ") for line in lines)
+        return f"Process {pid} cannot move: {reasons}."
+    return f"Process {pid} can move."
+
+
+async def _act_on_nodes(access: Access, action: Action) -> str:
+    if action.verb is Verb.HEAL:
+        await access.control("net", "heal")
+        return "The network has no faults."
+    node = parse_node(action.word)
+    match action.verb:
+        case Verb.ADD:
+            await access.control("add", str(node))
+            return f"node{node} is up."
+        case Verb.CRASH:
+            await access.control("rm", str(node))
+            return f"node{node} has crashed."
+        case Verb.CUT:
+            await access.control("net", "partition", str(node))
+            return f"node{node} is cut off, and one side will be fenced. Heal before the next boot."
+        case _:
+            for other in sorted(parse_nodes((await access.ask("cluster")).strip()) - {node}):
+                await access.control("net", "delay", str(node), str(other), SLOW)
+            return f"Frames to and from node{node} take {SLOW} longer."

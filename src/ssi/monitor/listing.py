@@ -1,0 +1,156 @@
+"""The picture as rows for people: nodes, and processes that are sorted, filtered or a tree."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+import enum
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+
+from ssi.common.samples import Node, Process, Usage
+from ssi.common.textfile import make_printable
+from ssi.monitor.picture import Contact, Picture
+
+
+class Order(enum.StrEnum):
+    """The column that sorts processes."""
+
+    CPU = "cpu"
+    MEMORY = "memory"
+    PID = "pid"
+    NODE = "node"
+    COMMAND = "command"
+
+
+_KEYS: dict[Order, Callable[[Process], tuple[int | str, int]]] = {
+    Order.CPU: lambda one: (-one.cpu, one.pid),
+    Order.MEMORY: lambda one: (-one.memory_kib, one.pid),
+    Order.PID: lambda one: (0, one.pid),
+    Order.NODE: lambda one: (one.node, one.pid),
+    Order.COMMAND: lambda one: (one.command, one.pid),
+}
+
+
+@dataclasses.dataclass(slots=True)
+class Choice:
+    """The user's choice of processes."""
+
+    order: Order = Order.CPU
+    search: str = ""
+    """Each word must be in the command, or be the PID, the user or the node (node2)."""
+    tree: bool = False
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class ProcessRow:
+    """A process with the texts that monitors show."""
+
+    process: Process
+    user: str
+    memory: str
+    depth: int
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class NodeRow:
+    """A node with the texts that monitors show."""
+
+    node: int
+    state: str
+    note: str
+    usage: Usage | None = None
+    memory: str = ""
+    disk: str = ""
+    network: str = ""
+
+
+def render_bytes(count: float) -> str:
+    """Return a size in five characters at most."""
+    for unit in "BKMG":
+        if count < 999.5:
+            return f"{count:.{int(count < 9.95 and unit != 'B')}f}{unit}"
+        count /= 1024
+    return f"{count:.0f}T"
+
+
+def summarize(picture: Picture) -> str:
+    """Return the state of the cluster in a line."""
+    if picture.contact is Contact.ENDED:
+        return picture.trouble
+    if picture.contact is Contact.WAITING:
+        return f"not current: {make_printable(picture.trouble)}"
+    up, count = len(picture.members), len(picture.sample.processes)
+    return (
+        f"view {picture.sample.view}, {up} node{'s' * (up != 1)} up, "
+        f"{count} process{'es' * (count != 1)}"
+    )
+
+
+def list_nodes(picture: Picture) -> Iterator[NodeRow]:
+    """Yield the nodes of the view, and the nodes that boot."""
+    host = picture.host
+    nodes = {number: Node(number, "NEVERUP") for number in (host.phases if host else ())}
+    nodes |= {node.node: node for node in picture.sample.nodes}
+    for number, node in sorted(nodes.items()):
+        state = _name_state(node, host.phases.get(number, "") if host else None)
+        note = "init node" if number == picture.sample.init_node and state != "down" else ""
+        note = make_printable(host.troubles.get(number, note) if host else note)
+        if (usage := node.usage) and state != "down":
+            sizes = usage.used_kib << 10, usage.total_kib << 10, usage.disk, usage.network
+            used, total, disk, network = map(render_bytes, sizes)
+            yield NodeRow(
+                number, state, note, usage, f"{used}/{total}", f"{disk}/s", f"{network}/s"
+            )
+        else:
+            yield NodeRow(number, state, note)
+
+
+def find_absent(picture: Picture) -> int:
+    """Return the lowest number of a node that does not run."""
+    running = {row.node for row in list_nodes(picture) if row.state != "down"}
+    return next(node for node in itertools.count(1) if node not in running)
+
+
+def _name_state(node: Node, phase: str | None) -> str:
+    """Name a node's state; `phase` is None in a node, and empty if the host runs no such kernel."""
+    if phase == "":
+        return "down"
+    if node.state == "UP" or (node.state, phase) == ("NEVERUP", "ready"):
+        return "up" if node.usage else "silent"
+    if node.state in {"SHUTDOWN", "GOINGDOWN"}:
+        return "leaving"
+    return "booting" if phase or node.state == "COMINGUP" else "down"
+
+
+def list_processes(picture: Picture, choice: Choice) -> list[ProcessRow]:
+    """Return the chosen processes in their order."""
+    words = choice.search.lower().split()
+
+    def user_of(one: Process) -> str:
+        return make_printable(picture.users.get(one.uid, str(one.uid)))
+
+    def matches(one: Process) -> bool:
+        names = str(one.pid), user_of(one).lower(), f"node{one.node}"
+        return all(word in names or word in one.command.lower() for word in words)
+
+    # Two nodes may tell of a process that moves between their answers.
+    unique = {one.pid: one for one in picture.sample.processes}
+    chosen = sorted(filter(matches, unique.values()), key=_KEYS[choice.order])
+    return [
+        ProcessRow(one, user_of(one), render_bytes(one.memory_kib << 10), depth)
+        for one, depth in (_walk(chosen) if choice.tree else ((one, 0) for one in chosen))
+    ]
+
+
+def _walk(processes: Sequence[Process]) -> Iterator[tuple[Process, int]]:
+    """Yield each process behind its parent, with its depth."""
+    pids = {one.pid for one in processes}
+    children = collections.defaultdict(list)
+    for one in reversed(processes):
+        children[one.ppid if one.ppid in pids else 0].append(one)
+    stack = [(one, 0) for one in children[0]]
+    while stack:
+        one, depth = stack.pop()
+        yield one, depth
+        stack += [(child, depth + 1) for child in children[one.pid]]

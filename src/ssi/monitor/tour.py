@@ -1,0 +1,151 @@
+"""The tour: the HOWTO's demos as steps. The user does each step, and the picture confirms it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+from typing import Annotated
+
+from ssi.common.events import Kind
+from ssi.common.samples import Process
+from ssi.common.wire import Natural
+from ssi.monitor.picture import Contact, Picture
+
+Check = Callable[[Picture, int], object]
+"""Tells whether a step is done, given the last event before the step."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Step:
+    """In the texts, {other} is a node besides the one that runs the commands."""
+
+    title: str
+    task: str
+    how: str
+    """The key of the sentence in which each monitor names its own keys or buttons."""
+    command: str
+    lesson: str
+    is_done: Check
+
+
+def _find(picture: Picture, program: str) -> list[Process]:
+    return [
+        one for one in picture.sample.processes
+        if one.command.partition(" ")[0].rpartition("/")[2] == program
+    ]  # fmt: skip
+
+
+def _runs_away(program: str) -> Check:
+    return lambda picture, _: any(one.node != one.home for one in _find(picture, program))
+
+
+def _is_gone(program: str) -> Check:
+    return lambda picture, _: not _find(picture, program)
+
+
+def _happened(kind: Kind) -> Check:
+    return lambda picture, since: any(
+        event.kind is kind and event.number > since for event in picture.events
+    )
+
+
+STEPS = (
+    Step(
+        "Several kernels", "The tour needs two nodes or more.", "add", "",
+        "Each node is a Linux kernel with its own memory. All nodes agree on a numbered list of "
+        "members, the view.",
+        lambda picture, _: len(picture.members) > 1,
+    ),
+    Step(
+        "One root", "Write a file on one node, and read the file on another.", "run",
+        "echo hello >>~/greeting; onnode {other} tail -f ~/greeting",
+        "tail prints hello, because all nodes have one root. tail runs on another node than its "
+        "home, where the shell started it.",
+        _runs_away("tail"),
+    ),
+    Step(
+        "One process space", "End tail with a signal.", "signal", "",
+        "A PID is valid on all nodes. kill found tail on the other node, and the shell saw an "
+        "ordinary child end.",
+        _is_gone("tail"),
+    ),
+    Step(
+        "A FIFO between nodes", "Write into a FIFO here, and read the FIFO on another node.", "run",
+        "f=$(mktemp -u); mkfifo $f; vmstat 1 9 >$f & onnode {other} cat $f; rm $f",
+        "vmstat writes a line a second, and cat prints the line from the other node. Devices, "
+        "sockets and queues connect nodes in the same way.",
+        _runs_away("cat"),
+    ),
+    Step(
+        "Work spreads", "Start three busy programs below bash-ll.", "run",
+        "bash-ll -c 'for i in 1 2 3; do timeout 15 md5sum /dev/zero & done; wait'",
+        "The load leveller sent md5sum to nodes that had less to do: see their CPU figures. The "
+        "programs end after 15 seconds.",
+        lambda picture, _: len({one.node for one in _find(picture, "md5sum")}) > 1,
+    ),
+    Step(
+        "A program at work", "Start dbdemo, which prints its node and a record each second.", "run",
+        "cd /root/dbdemo; ./dbdemo alphabet",
+        "dbdemo keeps one node busy, and has a file open. Leave dbdemo running.",
+        lambda picture, _: _find(picture, "dbdemo"),
+    ),
+    Step(
+        "A process moves", "Move dbdemo to node{other}.", "move", "",
+        "dbdemo goes on with the next record and prints its new node. The PID, the open file and "
+        "the output are the same.",
+        _runs_away("dbdemo"),
+    ),
+    Step(
+        "A process stays", "Pin dbdemo, then ask why dbdemo cannot move.", "pin", "",
+        "Neither migrate nor the load leveller moves a pinned process.",
+        lambda picture, _: any(one.pinned for one in _find(picture, "dbdemo")),
+    ),
+    Step(
+        "A node dies", "Crash the node that runs dbdemo.", "crash", "",
+        "The other nodes waited until the death was confirmed, and went on in a new view. Only "
+        "the processes of the dead node ended.",
+        _happened(Kind.NODEDOWN),
+    ),
+    Step(
+        "A node comes back", "Boot the node again.", "add", "",
+        "The node mounted the root and joined the next view. The tour ends here; docs/HOWTO.md "
+        "has more.",
+        _happened(Kind.NODEUP),
+    ),
+)  # fmt: skip
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Page:
+    """A step as a monitor shows it; only a step that is done has a lesson."""
+
+    step: int
+    title: str
+    task: str
+    how: str
+    command: str
+    lesson: str
+    is_last: bool
+
+
+@dataclasses.dataclass(slots=True)
+class Tour:
+    """The place of one user in the tour."""
+
+    step: Annotated[int, range(len(STEPS))] = 0
+    since: Natural = 0
+    """The last event before the step."""
+    done: bool = False
+
+    def show(self, picture: Picture) -> Page:
+        """Return the present step; a step that was done stays done."""
+        step = STEPS[self.step]
+        self.done |= picture.contact is Contact.LIVE and bool(step.is_done(picture, self.since))
+        others = [node for node in picture.members if node != picture.own_node]
+        task, command = (
+            text.format(other=min(others, default=2)) for text in (step.task, step.command)
+        )
+        return Page(
+            self.step, f"Step {self.step + 1} of {len(STEPS)}: {step.title}", task, step.how,
+            command, step.lesson if self.done else "", is_last=step is STEPS[-1],
+        )  # fmt: skip

@@ -1,0 +1,1 @@
+"""The part of ssid that serves monitors: `ssi top`, `ssi web` and `ssi events`."""

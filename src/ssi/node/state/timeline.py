@@ -1,0 +1,69 @@
+"""The timeline: the last events of the cluster, in one order on all members."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from ssi.common import wire
+from ssi.common.events import Event, Kind
+from ssi.common.nodes import MAX_NODE, fold_nodes
+from ssi.common.textfile import make_printable
+from ssi.common.wire import Message
+from ssi.node.state.keepalive import Keepalive
+from ssi.node.state.view import LIMIT, NodeState, View
+
+REMEMBERED = 100
+"""Each ssid saves the whole state after each operation."""
+
+MAX_TEXT = 200
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Timeline:
+    """A move is an operation of its own; the other events follow from other operations."""
+
+    events: tuple[Event, ...] = ()
+
+    def apply(self, message: Message, view: View) -> Timeline:
+        """Return the timeline with a move, or raise ProtocolError."""
+        wire.get_word(message, "do", ["move"])
+        node, former = (wire.get_int(message, key, 1, MAX_NODE) for key in ("node", "former"))
+        pid, name = wire.get_int(message, "pid", 1, LIMIT), wire.get_text(message, "name")
+        text = f"{name} ({pid}) moved from node{former} to node{node}"
+        time = wire.get_number(message, "time")
+        return self.add(Event(0, time, view.number, Kind.MOVE, node, text, former, pid))
+
+    def follow_view(self, before: View, now: View) -> Timeline:
+        """Return the timeline with the events that led from one view to the next."""
+        timeline = self
+        for one in now.transitions:
+            if one.number > before.last and one.is_simple:
+                kind, how = Kind.NODEDOWN, "died" if one.now is NodeState.KCLEANUP else "leaves"
+                if one.now is NodeState.UP:
+                    kind, how = Kind.NODEUP, "is up"
+                text = f"node{one.node} {how}; members: {fold_nodes(now.members) or 'none'}"
+                timeline = timeline.add(Event(0, one.time, one.view, kind, one.node, text))
+        node, former = now.init_node, before.init_node
+        if node and former and node != former:
+            text = f"node{node} took over init and the cluster addresses from node{former}"
+            time = now.transitions[-1].time
+            return timeline.add(Event(0, time, now.number, Kind.TAKEOVER, node, text, former))
+        return timeline
+
+    def follow_keepalive(self, before: Keepalive, now: Keepalive, view: View) -> Timeline:
+        """Return the timeline with the program that keepalive has given to another node."""
+        nodes = {slot.number: slot.node for slot in before.slots}
+        slot = now.find_run(now.runs) if now.runs > before.runs else None
+        if not slot or (former := nodes.get(slot.number, 0)) in {0, slot.node}:
+            return self
+        text = f"node{slot.node} took over {now.program_of(slot).path} from node{former}"
+        # The program has ended, or its node has.
+        time = max(slot.last_died, view.nodes[former].since if former in view.nodes else 0.0)
+        return self.add(Event(0, time, view.number, Kind.TAKEOVER, slot.node, text, former))
+
+    def add(self, event: Event) -> Timeline:
+        """Return the timeline with `event`, which gets the next number."""
+        number = self.events[-1].number + 1 if self.events else 1
+        text = make_printable(event.text[:MAX_TEXT])
+        numbered = dataclasses.replace(event, number=number, text=text)
+        return Timeline((*self.events, numbered)[-REMEMBERED:])

@@ -1,0 +1,216 @@
+"""The loop of `top`: keys become actions, and each change of the picture is drawn."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import os
+import signal
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any
+
+import urwid
+
+from ssi.common.errors import SsiError, UsageError
+from ssi.monitor.access import Access
+from ssi.monitor.actions import Action, Verb, perform
+from ssi.monitor.listing import Choice, Order, find_absent
+from ssi.monitor.picture import Picture
+from ssi.monitor.tour import STEPS, Tour
+from ssi.top import texts
+from ssi.top.screen import Screen
+
+DRAW_S = 0.05
+"""Changes within this time are drawn together."""
+
+MAX_LINE = 1000
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Question:
+    """A question in the last line; Tab fills in the offer."""
+
+    field: urwid.Edit
+    take: Callable[[str], None]
+    offer: str
+
+
+class App:
+    """One user's screen, choices and running commands."""
+
+    def __init__(self, access: Access, *, tour: bool) -> None:
+        self._picture = Picture(access)
+        self._screen = Screen()
+        self._picture.on_event = lambda event: self._screen.recent.append(str(event))
+        self._choice = Choice()
+        self._tour = Tour() if tour else None
+        self._shows_help = False
+        self._question: _Question | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._keys: dict[str, Callable[[], None]] = {
+            "q": self._end, "?": self._toggle_help, "h": self._toggle_help,
+            "s": self._sort, "t": self._toggle_tree, "/": self._filter, "N": self._turn_nodes,
+            "m": self._move, "k": self._signal, "p": self._pin, "w": partial(self._act, Verb.WHY),
+            "a": self._add, "c": self._crash, "r": self._run, "T": self._toggle_tour,
+            "n": partial(self._step, 1), "b": partial(self._step, -1),
+        }  # fmt: skip
+
+    async def run(self) -> None:
+        """Show the screen until the user quits."""
+        loop = asyncio.get_running_loop()
+        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+            loop.add_signal_handler(number, self._end)
+        main = urwid.MainLoop(
+            self._screen.frame, texts.PALETTE, handle_mouse=False, input_filter=self._notice_keys,
+            unhandled_input=self._press, event_loop=urwid.AsyncioEventLoop(loop=loop),
+        )  # fmt: skip
+        if os.environ.get("NO_COLOR") or os.environ.get("TERM", "").startswith("vt"):
+            main.screen.set_terminal_properties(colors=1)
+        with main.start():
+            self._spawn(self._picture.run())
+            self._spawn(self._draw(main))
+            await self._ended
+
+    def _end(self) -> None:
+        if not self._ended.done():
+            self._ended.set_result(None)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Do `work` beside the keys. The screen shows an SsiError; any other error ends `top`."""
+
+        def finish(task: asyncio.Task[None]) -> None:
+            self._tasks.discard(task)
+            error = None if task.cancelled() else task.exception()
+            if isinstance(error, SsiError):
+                self._screen.say(str(error), "bad")
+            elif error and not self._ended.done():
+                self._ended.set_exception(error)
+            self._picture.changes.tell()
+
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(finish)
+
+    async def _draw(self, main: urwid.MainLoop) -> None:
+        while True:
+            page = texts.render_page(self._tour.show(self._picture)) if self._tour else ""
+            panel = texts.HELP if self._shows_help else page
+            self._screen.show(self._picture, self._choice, panel, main.screen.get_cols_rows()[1])
+            main.draw_screen()
+            await self._picture.changes.wait()
+            await asyncio.sleep(DRAW_S)
+
+    # -- keys ------------------------------------------------------------------------------------
+
+    def _notice_keys(self, keys: list[str], _: object) -> list[str]:
+        self._picture.changes.tell()  # a new size of the window is a key, too
+        return keys
+
+    def _press(self, key: str) -> None:
+        question = self._question
+        if question is None:
+            if key in self._keys:
+                self._screen.say("")
+                self._keys[key]()
+        elif key == "tab" and not question.field.edit_text:
+            question.field.insert_text(question.offer)
+        elif key in {"enter", "esc"}:
+            self._question = None
+            self._screen.ask(None)
+            self._screen.say("")
+            if key == "enter":
+                question.take(question.field.edit_text.strip())
+
+    def _ask(self, prompt: str, take: Callable[[str], None], offer: str = "") -> None:
+        self._question = _Question(urwid.Edit(("head", f"{prompt} ")), take, offer)
+        self._screen.ask(self._question.field)
+        self._screen.say("Enter confirms, Esc cancels.")
+
+    def _toggle_help(self) -> None:
+        self._shows_help = not self._shows_help
+
+    def _toggle_tree(self) -> None:
+        self._choice.tree = not self._choice.tree
+
+    def _turn_nodes(self) -> None:
+        self._screen.node_page += 1
+
+    def _sort(self) -> None:
+        orders = [*Order, *Order]
+        self._choice.order = orders[orders.index(self._choice.order) + 1]
+
+    def _filter(self) -> None:
+        self._ask("Filter (empty for all):", partial(setattr, self._choice, "search"))
+
+    def _toggle_tour(self) -> None:
+        self._tour = None if self._tour else Tour()
+
+    def _step(self, by: int) -> None:
+        if self._tour:
+            step = max(0, self._tour.step + by)
+            self._tour = Tour(step, self._picture.last_event) if step < len(STEPS) else None
+
+    # -- actions ---------------------------------------------------------------------------------
+
+    def _act(self, verb: Verb, prompt: str = "", default: str = "") -> None:
+        """Act on the process that is selected now, after a question if there is a `prompt`."""
+        pid = self._screen.selected.pid if self._screen.selected else 0
+
+        async def act(word: str) -> None:
+            self._screen.say(f"{verb} {word} ...")
+            self._screen.say(await perform(self._picture.access, Action(verb, word, pid)), "good")
+
+        if prompt and (pid or "{}" not in prompt):
+            self._ask(prompt.format(pid), lambda word: self._spawn(act(word or default)))
+        else:
+            self._spawn(act(""))
+
+    def _move(self) -> None:
+        self._act(Verb.MOVE, "Move process {} to node:")
+
+    def _signal(self) -> None:
+        self._act(Verb.SIGNAL, "Signal for process {} [TERM]:", "TERM")
+
+    def _pin(self) -> None:
+        selected = self._screen.selected
+        self._act(Verb.UNPIN if selected and selected.pinned else Verb.PIN)
+
+    def _add(self) -> None:
+        node = find_absent(self._picture)
+        self._act(Verb.ADD, f"Add node [{node}]:", str(node))
+
+    def _crash(self) -> None:
+        self._act(Verb.CRASH, "Crash node:")
+
+    def _run(self) -> None:
+        rest = b""
+
+        def hear(data: bytes) -> None:
+            nonlocal rest
+            *lines, rest = (line[:MAX_LINE] for line in (rest + data).split(b"\n"))
+            self._screen.recent += (
+                f"| {one.decode(errors='replace')}".expandtabs() for one in lines
+            )
+            self._picture.changes.tell()
+
+        async def run(command: str) -> None:
+            try:
+                await self._picture.access.run(["bash", "-c", f"exec 2>&1; {command}"], hear)
+            finally:
+                hear(b"\n" if rest else b"")
+
+        offer = self._tour.show(self._picture).command if self._tour else ""
+        self._ask(f"node{self._picture.own_node}$", lambda text: self._spawn(run(text)), offer)
+
+
+def run_top(access: Access, *, tour: bool) -> None:
+    """Show the screen until the user quits; raises UsageError without a terminal."""
+    if not (os.isatty(0) and os.isatty(1)):
+        raise UsageError("top needs a terminal", hint="programs read `ssi events --json`")
+
+    async def run() -> None:
+        await App(access, tour=tour).run()
+
+    asyncio.run(run())

@@ -1,0 +1,1 @@
+"""The monitor for browsers: `ssi web`."""

@@ -1,0 +1,55 @@
+"""A channel is a WebSocket on which the server waits until the page has used what it got.
+
+So a page that sleeps, or a slow network, fills no buffer and gets no stale pictures afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any
+
+from starlette.websockets import WebSocket, WebSocketDisconnect
+
+from ssi.common import wire
+from ssi.common.wire import Message
+
+
+class Channel:
+    """The server's end. Methods raise WebSocketDisconnect when the page has gone."""
+
+    def __init__(self, socket: WebSocket) -> None:
+        self._socket = socket
+        self._used = asyncio.Event()
+
+    async def send(self, data: Message | bytes) -> None:
+        """Send, and wait until the page has used `data`; another task must `receive` meanwhile."""
+        self._used.clear()
+        if isinstance(data, bytes):
+            await self._socket.send_bytes(data)
+        else:
+            await self._socket.send_text(wire.encode(data).decode())
+        await self._used.wait()
+
+    async def receive(self) -> Message:
+        """Return the page's next message; raises ProtocolError."""
+        while True:
+            frame = await self._socket.receive()
+            if frame["type"] == "websocket.disconnect":
+                raise WebSocketDisconnect
+            message = wire.decode((frame.get("text") or "").encode())
+            if "used" not in message:
+                return message
+            self._used.set()
+
+
+async def race(*works: Coroutine[Any, Any, object]) -> None:
+    """Do all works until the first one ends; raises the error of that one."""
+    tasks = [asyncio.create_task(work) for work in works]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        done.pop().result()
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,47 @@
+"""The door admits a page that knows the secret: the token, or the password.
+
+The page sends the secret in the body of each request. A cookie would also go to every other server
+on the same host, and foreign pages could make the browser send a cookie.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.wire import Message
+
+GUESS_S = 1.0
+
+
+class Denied(SsiError):
+    """The secret is wrong."""
+
+    code = "denied"
+
+
+class Door:
+    """The door of one server."""
+
+    def __init__(self, secret: str, name: str) -> None:
+        """`name` is "token" or "password"."""
+        self._secret = secret.encode()
+        self.name = name
+        self._next_s: dict[str, float] = {}
+        """The time before which the door checks no further secret of an address."""
+
+    async def admit(self, address: str, message: Message) -> None:
+        """Raise Denied unless `message` has the secret; an address has one guess in GUESS_S."""
+        secret = wire.get_text(message, "secret").encode(errors="replace")
+        if not secret:
+            raise Denied(f"this page needs the {self.name}", hint=self.name)
+        loop = asyncio.get_running_loop()
+        while (wait_s := self._next_s.get(address, 0) - loop.time()) > 0:  # noqa: ASYNC110
+            await asyncio.sleep(wait_s)
+        if not hmac.compare_digest(secret, self._secret):
+            now_s = loop.time()
+            self._next_s = {one: next_s for one, next_s in self._next_s.items() if next_s > now_s}
+            self._next_s[address] = now_s + GUESS_S
+            raise Denied(f"the {self.name} is wrong", hint=self.name)

@@ -1,0 +1,27 @@
+"""The channel of the logs: the lines of `ssi logs -f`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from ssi.common.wire import Message
+from ssi.host.cluster.access import HostAccess
+from ssi.host.cluster.history import History
+from ssi.web.channel import Channel, race
+
+MAX_LINES = 1000
+LOOK_S = 1.0
+
+
+async def serve_logs(access: HostAccess, channel: Channel, _: Message) -> None:
+    """Send the last lines, and then new lines, until the page goes."""
+
+    async def tell(history: History) -> None:
+        while True:
+            if lines := history.read():
+                await channel.send({"lines": [str(line) for line in lines[-MAX_LINES:]]})
+            await asyncio.sleep(LOOK_S)
+
+    with contextlib.closing(History(access.place, ())) as history:
+        await race(tell(history), channel.receive())

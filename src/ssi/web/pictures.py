@@ -1,0 +1,75 @@
+"""The channel of the picture: each page that is visible has a picture of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+from ssi.common import wire
+from ssi.common.wire import Message
+from ssi.host.cluster.access import HostAccess
+from ssi.monitor.listing import Choice, find_absent, list_nodes, list_processes, summarize
+from ssi.monitor.picture import Contact, Picture
+from ssi.monitor.tour import Tour
+from ssi.web.channel import Channel, race
+
+ALIVE_S = 4.0
+
+MAX_ROWS = 500
+"""A page gets no more processes; its filter finds the others."""
+
+
+class _Viewer:
+    """One page's picture and wishes."""
+
+    def __init__(self, channel: Channel, picture: Picture, wishes: Message) -> None:
+        self._channel = channel
+        self._picture = picture
+        self._told: Message = {}
+        self._take(wishes)
+
+    def _take(self, wishes: Message) -> None:
+        self._choice: Choice = wire.get(wishes, "choice", Choice)
+        self._tour: Tour | None = wire.get(wishes, "tour", Tour | None)
+
+    async def listen(self) -> None:
+        while True:
+            self._take(await self._channel.receive())
+            self._picture.changes.tell()
+
+    async def tell(self) -> None:
+        """Send the parts that have changed; an empty message shows that the server lives."""
+        # A page that wakes up keeps its old picture until the new one has come.
+        await self._wait(lambda: self._picture.contact is not Contact.WAITING)
+        while True:
+            told, now = self._told, self._describe()
+            self._told = now
+            await self._channel.send(
+                {key: now[key] for key in now if told.get(key, ...) != now[key]}
+            )
+            await self._wait(lambda: self._describe() != self._told)
+
+    async def _wait(self, true: Callable[[], bool]) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ALIVE_S):
+                await self._picture.changes.wait_for(true)
+
+    def _describe(self) -> Message:
+        picture = self._picture
+        rows = list_processes(picture, self._choice)
+        return {
+            "name": picture.access.name, "contact": picture.contact, "summary": summarize(picture),
+            "faults": picture.host.faults if picture.host else [],
+            "nodes": list(list_nodes(picture)), "absent": find_absent(picture),
+            "processes": rows[:MAX_ROWS], "more": max(0, len(rows) - MAX_ROWS),
+            "events": list(picture.events),
+            "page": self._tour.show(picture) if self._tour else None,
+        }  # fmt: skip
+
+
+async def serve_picture(access: HostAccess, channel: Channel, wishes: Message) -> None:
+    """Keep a page current until the page goes."""
+    picture = Picture(access)
+    viewer = _Viewer(channel, picture, wishes)
+    await race(picture.run(), viewer.listen(), viewer.tell())

@@ -1,0 +1,83 @@
+// The cards of the nodes: figures, processes, buttons, and the end of a drag.
+
+import { byId, fill, reconcile, setAttribute, setText } from "./dom.js";
+import { DRAGGED, selectedPid, standFor } from "./selection.js";
+import { act } from "./server.js";
+import { on, picture } from "./state.js";
+import { openTerminal } from "./terminals.js";
+
+const MAX_CHIPS = 12;
+const BUSY = 10; // per cent of a processor
+
+function showChip(chip, process) {
+  const name = process.command.split(/:? /)[0].split("/").pop().slice(0, 16);
+  const isAway = process.node !== process.home;
+  const notes = (isAway ? ` from node${process.home}` : "") + (process.pinned ? ", pinned" : "");
+  setText(chip, `${name} ${process.pid}${notes}`);
+  setAttribute(chip, "title", process.command);
+  setAttribute(chip, "aria-pressed", process.pid === selectedPid);
+  chip.classList.toggle("away", isAway);
+  chip.classList.toggle("busy", process.cpu >= BUSY);
+  standFor(chip, process.pid);
+}
+
+function showProcesses(card, node) {
+  const all = picture.processes.map((row) => row.process).filter((process) => process.node === node);
+  // Chips stand by PID, so that they keep still under the pointer.
+  const shown = all.filter((one, at) => at < MAX_CHIPS || one.pid === selectedPid).sort((a, b) => a.pid - b.pid);
+  reconcile(card.querySelector(".chips"), "chip", shown, (process) => process.pid, showChip);
+  fill(card, { others: all.length > shown.length ? `and ${all.length - shown.length} more` : "" });
+}
+
+function press({ verb, open }, node) {
+  if (open) return openTerminal(open, node);
+  const isLast = picture.nodes.every((row) => row.node === node || row.state === "down");
+  if (verb === "crash" && isLast && !confirm(`node${node} is the last node. End the cluster?`)) return null;
+  return act(verb, node);
+}
+
+function showButtons(card, { node, state }) {
+  for (const button of card.querySelectorAll(".bar button")) {
+    const isHidden = (button.dataset.verb === "add") !== (state === "down");
+    if (isHidden && button === document.activeElement) card.focus();
+    button.toggleAttribute("hidden", isHidden);
+    setAttribute(button, "aria-label", `${button.textContent} node${node}`);
+    button.onclick = () => press(button.dataset, node);
+  }
+}
+
+function acceptDrops(card, { node, state }) {
+  card.ondragover = (event) => {
+    if (state !== "up" || !event.dataTransfer.types.includes(DRAGGED)) return;
+    event.preventDefault();
+    card.classList.add("target");
+  };
+  card.ondragleave = () => card.classList.remove("target");
+  card.ondrop = (event) => {
+    event.preventDefault();
+    card.classList.remove("target");
+    act("move", node, Number(event.dataTransfer.getData(DRAGGED)));
+  };
+}
+
+function showCard(card, row) {
+  const { node, state, note, usage } = row;
+  setAttribute(card, "aria-label", `node${node}`);
+  setAttribute(card, "data-state", state);
+  setText(card.querySelector("h2"), `node${node}`);
+  fill(card, { state, note });
+  card.querySelector(".figures").toggleAttribute("hidden", !usage);
+  if (usage) {
+    const rates = `load ${usage.loadavg.toFixed(2)} · disk ${row.disk} · network ${row.network}`;
+    fill(card, { cpu: `${usage.cpu}%`, memory: row.memory, rates });
+    setAttribute(card.querySelector(".cpu-meter"), "value", usage.cpu);
+    setAttribute(card.querySelector(".memory-meter"), "value", usage.used_kib / usage.total_kib);
+  }
+  showProcesses(card, node);
+  showButtons(card, row);
+  acceptDrops(card, row);
+}
+
+on(["nodes", "processes", "selection"], () => {
+  reconcile(byId("nodes"), "node", picture.nodes, (row) => row.node, showCard);
+});

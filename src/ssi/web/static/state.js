@@ -1,0 +1,21 @@
+// The picture as the server has told it, and the wishes of this page.
+
+export const picture = {
+  name: "ssi", contact: "waiting", summary: "connecting", faults: [], nodes: [], absent: 1,
+  processes: [], more: 0, events: [], page: null,
+};
+
+export const wishes = { choice: { order: "cpu", search: "", tree: false }, tour: null };
+
+export const listMembers = () => picture.nodes.filter((row) => row.state === "up").map((row) => row.node);
+
+const listeners = [];
+
+/** Call `listener` after a change of one of these parts: a key of the picture, "wishes" or "selection". */
+export function on(parts, listener) {
+  listeners.push({ parts, listener });
+}
+
+export function changed(...parts) {
+  for (const one of listeners) if (one.parts.some((part) => parts.includes(part))) one.listener();
+}

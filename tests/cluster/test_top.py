@@ -1,0 +1,123 @@
+"""`ssi top`, `cluster top` and `ssi events`: each key ends in a fact that the nodes confirm."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from support.clusters import Cluster, Ssi, answers, kill_daemon, started, wait_until
+from support.monitors import Display, start_sleeper
+from support.talks import read_line
+
+NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
+
+
+@pytest.fixture(scope="module")
+def trio(ssi: Ssi) -> Iterator[Cluster]:
+    with started(ssi, 3) as cluster:
+        yield cluster
+
+
+@contextlib.contextmanager
+def showing(cluster: Cluster, verb: str, *words: str) -> Iterator[Display]:
+    argv = ("ssi", verb, "-c", str(cluster.number), *words)
+    with contextlib.closing(Display(cluster, *argv)) as top:
+        top.see("3 nodes up")
+        yield top
+        top.type("q")
+        status, said = top.end()
+        assert status == 0, said
+        assert "Traceback" not in top.shown
+
+
+@pytest.mark.parametrize("command", ["top", "exec -it 3 -- cluster top"])
+def test_keys_move_pin_and_signal(trio: Cluster, command: str) -> None:
+    pid = start_sleeper(trio, 1, "odd\x1b[2Jname")
+    with showing(trio, *command.split()) as top:
+        top.see(r"^node2 +up +\d+\.\d\d \[.{8}\] +\d+% +\d+M/\d+M +\S+/s +[1-9]\S*/s")
+        top.select(pid)
+        top.type("m2\r")
+        top.see(rf"^ +{pid} +2 +1 root .* odd\?\[2Jname 600")
+        top.see(rf"move +sleep \({pid}\) moved from node1 to node2")
+        assert trio.run(3, "where_pid", pid) == "2\n"
+        top.type("p")
+        top.see(rf"^ +{pid} .* SP ")
+        assert trio.try_run(1, "migrate", "3", pid).status == 1
+        top.type("w")
+        top.see(r"cannot move: it is pinned \(migrate --pin\)")
+        top.type("p")
+        top.see("is unpinned")
+        assert trio.run(1, "migrate", "--check", pid) == f"{pid} can move\n"
+        top.type("m9\r")
+        top.see("node9 is not up")
+        top.type("kNONE\r")
+        top.see("'NONE' is no signal")
+        top.type("k\r")
+        wait_until(lambda: trio.try_run(1, "kill", "-0", pid).status, "the process ends")
+
+
+def test_a_user_has_only_his_own_rights_and_needs_no_colours(trio: Cluster) -> None:
+    pid = start_sleeper(trio, 1)
+    words = ("-it", "2", "--", *NOBODY, "env", "NO_COLOR=1", "cluster", "top")
+    with showing(trio, "exec", *words) as top:
+        top.see(r" nobody .*python3")
+        top.select(pid)
+        cells = [cell for row in top.screen.buffer.values() for cell in row.values()]
+        assert {(cell.fg, cell.bg) for cell in cells} == {("default", "default")}
+        assert top.screen.buffer[6][4].reverse
+        for keys, refusal in ("p", "not yours"), ("k\r", "not permitted"), ("c3\r", "`ssi rm 3`"):
+            top.type(keys)
+            top.see(refusal)
+    assert trio.run(1, "migrate", "--check", pid) == f"{pid} can move\n"
+    trio.run(1, "kill", pid)
+
+
+def test_the_tour_a_tree_and_other_sizes(trio: Cluster) -> None:
+    with showing(trio, "top", "--tour") as top:
+        top.see(r"Step 1 of .*\nDone")
+        top.type("n")
+        top.see(r"Step 2 of .*\nWrite a file")
+        top.type("r\t\r")
+        top.see(r"Step 2 of .*\nDone")
+        top.see(r"^\| hello")
+        assert trio.run(3, "cat", "/root/greeting") == "hello\n"
+        top.type("Ttrfor i in $(seq 40); do sleep 77 & done; onnode 3 sleep 78; wait\r?")
+        top.resize(3, 20)
+        top.see(r"\A.{1,20}\n")
+        top.resize(100, 200)
+        top.see(r"bash -c .*\n(.*`- sleep 7[78]\n){41}")
+    wait_until(lambda: trio.try_run(2, "pgrep", "-x", "sleep|tail").status, "the commands end")
+
+
+def test_events_come_once_whatever_dies(trio: Cluster) -> None:
+    """Node 1 serves the feed and is the init node; the test ends the cluster."""
+    words = ("events", "-c", str(trio.number), "--json")
+    events = [json.loads(line) for line in trio.ssi(*words, "--past").splitlines()]
+    reader = trio.ssi.person.start(["ssi", *words], stdout=subprocess.PIPE)
+    assert [json.loads(read_line(reader)) for _ in events] == events
+    pid = start_sleeper(trio, 2)
+    kill_daemon(trio, 1)
+    wait_until(lambda: answers(trio, 1), "the next daemon answers")
+    init = trio.nodes()[1]["init_node"]
+    with showing(trio, "top") as top:
+        trio.run(2, "migrate", "3", pid)
+        top.see(rf"\({pid}\) moved")
+        top.type(f"c{init}\r")
+        top.see("took over init")
+        assert init not in trio.nodes()
+        top.type("a\r")
+        top.see(rf"^node{init} is up")
+        assert trio.run(2, "cluster") == "1-3\n"
+        news = [json.loads(read_line(reader)) for _ in range(4)]
+        trio.ssi("stop", str(trio.number))
+        top.see("has ended")
+    assert [(one["kind"], one["node"], one["former"], one["pid"]) for one in news] == [
+        ("move", 3, 2, int(pid)), ("nodedown", init, 0, 0),
+        ("takeover", min({1, 2} - {init}), init, 0), ("nodeup", init, 0, 0),
+    ]  # fmt: skip
+    assert [one["number"] for one in events + news] == list(range(1, len(events) + 5))
+    assert reader.wait(30) == 0

@@ -1,0 +1,48 @@
+"""The rows that monitors show."""
+
+from __future__ import annotations
+
+import pytest
+
+from ssi.common.samples import Node, Process, Sample, Usage
+from ssi.monitor.access import HostFacts, NodeAccess
+from ssi.monitor.listing import Choice, Order, find_absent, list_nodes, list_processes, render_bytes
+from ssi.monitor.picture import Picture
+
+
+def process(pid: int, ppid: int, node: int, cpu: int, command: str) -> Process:
+    return Process(pid, ppid, node, 1, 0, "S", cpu, pid, False, command)
+
+
+@pytest.mark.parametrize(
+    ("choice", "rows"),
+    [
+        (Choice(), [(13, 0), (12, 0), (10, 0), (11, 0)]),
+        (Choice(Order.COMMAND), [(10, 0), (13, 0), (11, 0), (12, 0)]),
+        (Choice(tree=True), [(10, 0), (12, 1), (11, 1), (13, 2)]),
+        (Choice(search="node2", tree=True), [(11, 0), (13, 1)]),
+        (Choice(search="ROOT ak"), [(11, 0)]),
+        (Choice(search="1"), []),
+    ],
+)
+def test_processes_are_chosen(choice: Choice, rows: list[tuple[int, int]]) -> None:
+    picture = Picture(NodeAccess(1))
+    picture.sample = Sample(processes=[
+        process(10, 1, 1, 0, "bash"), process(11, 10, 2, 0, "make"), process(12, 10, 1, 5, "vi"),
+        process(13, 11, 1, 90, "cc"), process(13, 11, 2, 90, "cc"),
+    ])  # fmt: skip
+    assert [(row.process.pid, row.depth) for row in list_processes(picture, choice)] == rows
+
+
+def test_the_host_knows_of_deaths_and_boots_before_the_view() -> None:
+    picture, usage = Picture(NodeAccess(1)), Usage(0.0, 0, 1, 2, 0, 0)
+    picture.sample = Sample(nodes=[Node(1, "UP", usage), Node(2, "UP"), Node(3, "UP", usage)])
+    assert [row.state for row in list_nodes(picture)] == ["up", "silent", "up"]
+    picture.host = HostFacts({1: "ready", 2: "ready", 4: "ring"}, {}, [])
+    assert [row.state for row in list_nodes(picture)] == ["up", "silent", "down", "booting"]
+    assert find_absent(picture) == 3
+
+
+def test_sizes_are_short() -> None:
+    sizes = 0, 999, 1000, 10 << 10, 1023 << 20, 5 << 40
+    assert list(map(render_bytes, sizes)) == ["0B", "999B", "1.0K", "10K", "1.0G", "5T"]

@@ -1,0 +1,41 @@
+"""Put xterm.js among the files of `ssi web`: `fetch_xterm.py FOLDER`.
+
+The files come from Debian's package, through this machine's mirror. Debian 12 has a version that
+is too old, so the package is that of the nodes' suite.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.host.build.apt import Apt, find_mirror, unpack_deb
+from ssi.host.build.options import BuildOptions, Report
+from ssi.host.build.plan import staged
+
+FILES = (
+    "javascript/xterm/xterm.js", "javascript/xterm/xterm.css",
+    "javascript/xterm/addons/fit/xterm-addon-fit.js", "doc/libjs-xterm/copyright",
+)  # fmt: skip
+
+
+def fetch(target: Path) -> None:
+    """Make the folder `target` with FILES in it."""
+    with tempfile.TemporaryDirectory() as folder, staged(target) as partial:
+        work = Path(folder)
+        apt = Apt(work / "apt", find_mirror())
+        apt.update([BuildOptions().suite], Report())
+        unpack_deb(apt.download(apt.newest("libjs-xterm"), work), work / "files")
+        partial.mkdir()
+        for name in FILES:
+            shutil.copy(work / "files/usr/share" / name, partial)
+
+
+if __name__ == "__main__":
+    try:
+        fetch(Path(sys.argv[1]))
+    except SsiError as error:
+        sys.exit(f"`ssi web` will not work: xterm.js could not be fetched: {error}")
