@@ -12,8 +12,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from ssi.common.packets import CHUNK
 from ssi.host.disk import copy_disk
 from ssi.host.paths import cache_dir
+from support.control import execute, read_status
 from support.person import Person
 from support.tracebacks import Tracebacks
 
@@ -116,10 +118,19 @@ class Cluster:
         self.logs = ssi.person.home / f"state/ssi/{number}/log"
         self.tracebacks = Tracebacks(self.logs)
         """Errors of its daemons: a test that provokes some reads them."""
+        self.control: Path | None = None
+        """The supervisor's socket; without it, each command goes through `ssi`."""
 
-    def try_run(self, node: int, *argv: str, **options: Any) -> Result:  # noqa: ANN401
+    def try_run(
+        self, node: int, *argv: str, given: bytes | None = None, within_s: float = COMMAND_S,
+        ramdisk: bool = False,
+    ) -> Result:  # fmt: skip
         """Run `argv` in `node`; return how it ended."""
-        return self.ssi.try_("exec", "-c", str(self.number), str(node), "--", *argv, **options)
+        given = given or b""
+        if self.control and len(given) <= CHUNK:
+            return Result(*execute(self.control, node, argv, given, within_s, ramdisk=ramdisk))
+        words = ("exec", "-c", str(self.number), *["--ramdisk"] * ramdisk, str(node), "--", *argv)
+        return self.ssi.try_(*words, given=given, within_s=within_s)
 
     def run(self, node: int, *argv: str, given: bytes | None = None) -> str:
         """Run `argv` in `node`, where it must succeed; return what it printed."""
@@ -154,8 +165,9 @@ class Cluster:
 
     def nodes(self) -> dict[int, dict[str, Any]]:
         """Return the state of the nodes that are up."""
-        clusters = {c["id"]: c for c in self.ssi.json("ls")}
-        return {node["node"]: node for node in clusters[self.number]["nodes"]}
+        clusters = [read_status(self.control, COMMAND_S)] if self.control else self.ssi.json("ls")
+        (status,) = (one for one in clusters if one["id"] == self.number)
+        return {node["node"]: node for node in status["nodes"]}
 
     def restore(self, *nodes: int) -> None:
         """Have exactly `nodes` up, whatever a test did."""
@@ -185,6 +197,8 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
         words = ("--token", str(TOKEN_MS), *words)
     number = ssi.json("start", str(count), "--new", *ssi.images.options, *words)["id"]
     cluster = Cluster(ssi, number, count)
+    control = ssi.person.state / f"ssi/{number}/run/control"
+    cluster.control = control if control.exists() else None
     ssi.running.append(cluster)
     try:
         yield cluster
@@ -200,10 +214,12 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
 
 def wait_until(true: Callable[[], object], what: str, *, within_s: float = 60) -> None:
     """Wait until `true()` holds: for what no event tells a person outside either."""
-    deadline = time.monotonic() + within_s
+    began = time.monotonic()
     while not true():
-        assert time.monotonic() < deadline, f"not within {within_s} s: {what}"
-        time.sleep(0.1)
+        waited_s = time.monotonic() - began
+        assert waited_s < within_s, f"not within {within_s} s: {what}"
+        # Each look takes processor time from the work that is awaited.
+        time.sleep(min(0.1 + waited_s / 20, 1))
 
 
 FIND_DAEMON = """\
@@ -216,8 +232,7 @@ done
 
 def run_in_ramdisk(cluster: Cluster, node: int, script: str) -> Result:
     """Run a shell's script of `node`'s own, which has nothing of the root."""
-    words = ("exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", script)
-    return cluster.ssi.try_(*words)
+    return cluster.try_run(node, "sh", "-c", script, ramdisk=True)
 
 
 def kill_daemon(cluster: Cluster, node: int) -> None:
