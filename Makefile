@@ -6,6 +6,7 @@ PREFIX ?= /usr/local
 BASH_COMPLETION ?= $(PREFIX)/share/bash-completion/completions
 ZSH_COMPLETION ?= $(PREFIX)/share/zsh/site-functions
 MANUAL ?= $(PREFIX)/share/man/man1
+DIST ?= build/dist
 
 VENV := .venv
 # Named after the Python, so that another one (an upgrade of Debian) makes the folder anew.
@@ -21,7 +22,7 @@ LIBRARY := $(PREFIX)/lib/ssi
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages demo check check-node check-cluster check-slow test install uninstall clean help
+.PHONY: setup packages demo check check-node check-cluster check-slow test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
@@ -32,6 +33,7 @@ help:
 	@echo 'make check-slow     tests with more nodes than processors like'
 	@echo 'make test           everything, from setting up to the last test'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
+	@echo 'make package        a wheel and a Debian package with the images inside, in $(DIST)'
 	@echo 'make clean          remove what setting up and testing left in this folder'
 
 # -- setting up --------------------------------------------------------------------------------
@@ -97,6 +99,10 @@ install: $(STAMP) $(XTERM)
 	bin/ssi completion zsh >'$(DESTDIR)$(ZSH_COMPLETION)/_ssi'
 	bin/ssi completion man >'$(DESTDIR)$(MANUAL)/ssi.1'
 	chmod 644 '$(DESTDIR)$(BASH_COMPLETION)/ssi' '$(DESTDIR)$(ZSH_COMPLETION)/_ssi' '$(DESTDIR)$(MANUAL)/ssi.1'
+
+package: setup
+	bin/ssi build all
+	PYTHONPATH=src $(VENV)/bin/python -P tools/package.py '$(DIST)'
 
 uninstall:
 	for name in ssi $(LINKS); do rm -f '$(DESTDIR)$(PREFIX)/bin/'$$name '$(DESTDIR)$(BASH_COMPLETION)/'$$name; done

@@ -49,6 +49,8 @@ def test_text_files_end_with_a_newline_and_have_no_trailing_blanks() -> None:
     bad = []
     for path in list_files():
         text = read(path)
+        if path.parent.name == "LICENSES":
+            continue  # these texts may not be changed
         if path.suffix in {".py", ".md", ".c", ".h", ".txt", ".toml"} and text:
             blank_ends = any(line != line.rstrip() for line in text.split("\n"))
             if blank_ends or not text.endswith("\n"):

@@ -42,7 +42,8 @@ def _options(args: argparse.Namespace) -> BuildOptions:
     )  # fmt: skip
 
 
-def _build(what: str, options: BuildOptions) -> None:
+def build_with_progress(what: str, options: BuildOptions) -> None:
+    """Build, and show the progress on standard error."""
     # Asked to end, we end what we started, as with Ctrl-C.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
@@ -65,7 +66,7 @@ def run(args: argparse.Namespace) -> int:
     """Build, or say what would be."""
     options = _options(args)
     if not args.status:
-        _build(args.what, options)
+        build_with_progress(args.what, options)
     statuses = [
         status for status in list_status(options) if status.name.split()[0] in SHOWN[args.what]
     ]

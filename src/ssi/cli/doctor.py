@@ -13,6 +13,8 @@ import dataclasses
 
 from ssi.cli.output import add_json, print_json, print_line
 from ssi.host.doctor import Check, State, examine_host
+from ssi.host.packages import render_install
+from ssi.host.paths import SHIPPED
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -35,4 +37,6 @@ def run(args: argparse.Namespace) -> int:
         checks.append(check)
     if args.json:
         print_json([{**dataclasses.asdict(c), "state": c.state.value} for c in checks])
+    elif command := render_install(shipped=SHIPPED.exists()):
+        print_line(f"\nThis command installs the missing packages:\n{command}")
     return int(any(check.state is State.MISSING for check in checks))

@@ -104,3 +104,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 128 + signal.SIGPIPE
     return status
+
+
+def run_installed() -> int:
+    """Run a command that pip or apt has installed; `ssi-start` is `ssi start`."""
+    verb = sys.argv[0].rpartition("/")[2].partition("ssi-")[2]
+    return main([verb, *sys.argv[1:]] if verb else None)

@@ -12,11 +12,13 @@ from ssi.cli.request import show_phase
 from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import MAX_NODE
-from ssi.host.build.artifacts import find_artifacts
+from ssi.host.build.artifacts import BuildOptions, find_artifacts, is_current, list_status
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
 from ssi.host.cluster.spec import FIRST_ID, parse_cluster
 from ssi.host.config import Config, read_config
 from ssi.host.net.published import parse_published
+from ssi.host.packages import require_packages
+from ssi.host.paths import IS_PACKAGE, SHIPPED
 
 MEMORY_MB = 160
 SWAP_MB = 64
@@ -67,11 +69,25 @@ def _image(option: Path | None, configured: Path | None, built: Path | None, wha
     return path
 
 
+def _build_images() -> None:
+    """Build at a package's first start; in a checkout, the user says when to build."""
+    from ssi.cli.build import build_with_progress  # noqa: PLC0415 - later starts need not load rich
+
+    require_packages(shipped=SHIPPED.exists())
+    stale = {status.name for status in list_status(BuildOptions()) if status.stale}
+    time = "ten minutes" if "kernel" in stale and not SHIPPED.exists() else "a minute"
+    talk(f"The first start of this version makes the images, which takes about {time}.")
+    build_with_progress("all", BuildOptions())
+
+
 def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     for text in args.publish:
         parse_published(text)
     count = _number(args.count, "number of nodes", 1, MAX_NODE)
     token = args.token or config.token or str(TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS)
+    given = args.kernel or config.kernel, args.initrd or config.ramdisk, args.root or config.root
+    if IS_PACKAGE and not all(given) and not is_current():
+        _build_images()
     built = find_artifacts()
     ramdisk = _image(args.initrd, config.ramdisk, built.ramdisk, "ramdisk")
     return StartRequest(

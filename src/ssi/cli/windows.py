@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterable
+from pathlib import Path
 
 from ssi.cli.output import talk
 from ssi.common.errors import UsageError
-from ssi.host.paths import TOP
+from ssi.host.paths import IS_PACKAGE, TOP
 
 PASSED_ON = ("HOME", "XDG_CACHE_HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME")
 """Say where the cluster is. A tmux window has the environment of its server instead of ours."""
@@ -45,7 +47,8 @@ def check(choice: str) -> None:
 
 def console_argv(cluster: int, node: int) -> list[str]:
     """Return the command that shows the console of `node`."""
-    return [os.fspath(TOP / "bin" / "ssi"), "console", "-c", str(cluster), str(node)]
+    command = Path(sys.argv[0]).resolve().with_name("ssi") if IS_PACKAGE else TOP / "bin/ssi"
+    return [os.fspath(command), "console", "-c", str(cluster), str(node)]
 
 
 def xterm_argv(cluster: int, node: int) -> list[str]:

@@ -17,7 +17,7 @@ from ssi.common.errors import BuildError
 from ssi.host import probes
 from ssi.host.build.apt import find_mirror
 from ssi.host.packages import Need, Package, read_packages
-from ssi.host.paths import cache_dir, runtime_dir, state_dir
+from ssi.host.paths import SHIPPED, cache_dir, runtime_dir, state_dir
 
 NODE_MIB = 160
 """Memory of a node, as `ssi start` gives it."""
@@ -73,7 +73,7 @@ def examine_host() -> Iterator[Check]:
     yield from _check_room()
     yield from _check_limits()
     yield _check_socket_paths()
-    yield from map(_check_package, read_packages())
+    yield from map(_check_package, read_packages(shipped=SHIPPED.exists()))
     yield from _check_namespaces()
     yield _check_mirror()
 

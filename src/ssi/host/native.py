@@ -29,6 +29,8 @@ keep a cluster from starting, so they are no part of FLAGS."""
 
 def program(name: str) -> Path:
     """Return the program made from native/NAME.c, compiling it first when it is not there."""
+    if paths.SHIPPED.exists():
+        return paths.SHIPPED / name
     source = paths.NATIVE / f"{name}.c"
     target = _target(source)
     if not target.exists():

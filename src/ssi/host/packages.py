@@ -8,7 +8,15 @@ import glob
 import shutil
 from pathlib import Path
 
+from ssi.common.errors import SsiError
+
 LIST = Path(__file__).with_name("packages.txt")
+
+FOR_SOURCES = frozenset({
+    "python3-venv", "gcc", "libc6-dev", "make", "flex", "bison", "bc", "patch", "xz-utils",
+    "ccache", "musl-tools",
+})  # fmt: skip
+"""A copy of ssi that brings its built files along needs none of these."""
 
 
 class Need(enum.Enum):
@@ -47,6 +55,23 @@ def parse_packages(text: str) -> list[Package]:
     return packages
 
 
-def read_packages() -> list[Package]:
-    """Return the packages of our list."""
-    return parse_packages(LIST.read_text())
+def read_packages(*, shipped: bool = False) -> list[Package]:
+    """Return the packages of our list; with `shipped`, those of a copy that compiles nothing."""
+    listed = parse_packages(LIST.read_text())
+    return [one for one in listed if not (shipped and one.name in FOR_SOURCES)]
+
+
+def render_install(*, shipped: bool) -> str:
+    """Return the command that installs the missing packages for clusters, "" if none is missing."""
+    wanted = (
+        one for one in read_packages(shipped=shipped) if one.need not in {Need.TEST, Need.OFFER}
+    )
+    names = " ".join(one.name for one in wanted if not one.find())
+    return names and f"sudo apt-get install --no-install-recommends {names}"
+
+
+def require_packages(*, shipped: bool) -> None:
+    """Raise SsiError if a package is missing without which no image can be built."""
+    needed = (one for one in read_packages(shipped=shipped) if one.need in {Need.RUN, Need.BUILD})
+    if names := ", ".join(one.name for one in needed if not one.find()):
+        raise SsiError(f"not installed: {names}", hint=render_install(shipped=shipped))

@@ -6,10 +6,16 @@ import os
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[3]
-"""The checkout, or the folder `make install` laid out like one (src, image, native, bin)."""
+"""The checkout, or the folder of an installation that is laid out like one (src, image, native)."""
 
 IMAGE = TOP / "image"
 NATIVE = TOP / "native"
+
+IS_PACKAGE = TOP.name == "ssi_home"
+"""Whether pip or apt has installed this copy."""
+
+SHIPPED = TOP / "shipped"
+"""The built files that `make package` puts into a package."""
 
 
 def _xdg(variable: str, default: str) -> Path:

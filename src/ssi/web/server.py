@@ -100,7 +100,7 @@ async def _read_body(request: Request) -> Message:
 def make_server(site: Site, cert: Path | None, key: Path | None) -> uvicorn.Server:
     """Return the server, with TLS if there is a `cert`; raises SsiError."""
     if not (STATIC / "xterm").is_dir():
-        raise SsiError("this checkout lacks xterm.js", hint="run `make setup`")
+        raise SsiError("this copy of ssi lacks xterm.js", hint="run `make setup`, or install again")
     config = uvicorn.Config(
         site.app, ssl_certfile=cert, ssl_keyfile=key, headers=HEADERS, server_header=False,
         proxy_headers=False, lifespan="off", log_level="warning", ws="wsproto",

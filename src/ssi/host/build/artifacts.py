@@ -14,13 +14,14 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.overlay import COMMON_TREE, list_software
 from ssi.host.build.plan import Artifact, ensure, explain_stale
 from ssi.host.build.root import root_artifact, software_artifact
+from ssi.host.build.shipped import shipped_artifact
 from ssi.host.build.userland import find_mode, userland_artifact
 from ssi.host.native import compile_program
-from ssi.host.paths import NATIVE, TOP, cache_dir
+from ssi.host.paths import NATIVE, SHIPPED, TOP, cache_dir
 
 __all__ = [
     "MADE", "Artifacts", "BuildOptions", "BuildStatus", "Report", "build", "find_artifacts",
-    "list_status",
+    "is_current", "list_status",
 ]  # fmt: skip
 
 MADE = {
@@ -91,11 +92,31 @@ def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
     return Artifact("ramdisk", file, digest_files([*files, source], TOP), build, (userland,))
 
 
+def _plan_software(options: BuildOptions, userland: Artifact) -> tuple[Artifact, Artifact]:
+    """Return the ramdisk and the root's own files; a package has those of the default root."""
+    if SHIPPED.exists() and not options.recipe and options.suite == BuildOptions().suite:
+        return (
+            shipped_artifact("ramdisk", f"ramdisk/{options.suite}/ramdisk.zst"),
+            shipped_artifact("software", f"root/{options.suite}/software.tar"),
+        )
+    return _ramdisk_artifact(options, userland), software_artifact(options)
+
+
 def _plan(options: BuildOptions) -> dict[str, Artifact]:
-    kernel, userland = kernel_artifact(options), userland_artifact(options)
-    ramdisk = _ramdisk_artifact(options, userland)
-    root = root_artifact(options, kernel, ramdisk, userland, software_artifact(options))
+    is_shipped = SHIPPED.exists() and not options.source
+    kernel = shipped_artifact("kernel", "kernel/linux") if is_shipped else kernel_artifact(options)
+    userland = userland_artifact(options)
+    ramdisk, software = _plan_software(options, userland)
+    root = root_artifact(options, kernel, ramdisk, userland, software)
     return {"kernel": kernel, "userland": userland, "ramdisk": ramdisk, "root": root}
+
+
+def is_current() -> bool:
+    """Tell whether all images are there, with this version's programs in them."""
+    built, options = find_artifacts(), BuildOptions()
+    if not (built.kernel and built.ramdisk and built.root):
+        return False
+    return not explain_stale(_plan_software(options, userland_artifact(options))[1])
 
 
 def build(what: str, options: BuildOptions, report: Report) -> None:

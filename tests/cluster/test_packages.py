@@ -1,0 +1,94 @@
+"""The wheel, the Debian package and a git URL: from nothing to two nodes, outside the checkout."""
+
+from __future__ import annotations
+
+import pwd
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from ssi.host.paths import TOP
+from support.clusters import Images, Ssi, make_home
+from support.person import Person
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
+
+
+@pytest.fixture(scope="module")
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("packages")
+    subprocess.run(["make", "-C", TOP, "package", f"DIST={folder}"], check=True)
+    return folder
+
+
+class Stranger(Person):
+    """A user who may run newuidmap, which the build of a root needs."""
+
+    @property
+    def prefix(self) -> list[str]:
+        if self.uid is None:
+            return []
+        gid = pwd.getpwuid(self.uid).pw_gid
+        return ["setpriv", f"--reuid={self.uid}", f"--regid={gid}", "--clear-groups", "--"]
+
+
+def make_stranger(person: Person, name: str, top: str) -> Person:
+    """Return a user whose home is closed to others, as on a fresh Debian."""
+    stranger = Stranger(person.home / name, person.home / name / top, person.uid)
+    stranger.home.mkdir(mode=0o700, exist_ok=True)
+    return stranger
+
+
+def install_by_pip(stranger: Person, source: str | Path) -> None:
+    subprocess.run(["/usr/bin/python3", "-m", "venv", stranger.top], check=True)
+    subprocess.run([stranger.top / "bin/pip", "-q", "install", source], check=True)
+
+
+def hide_compilers(stranger: Person) -> None:
+    for name in "cc", "gcc", "musl-gcc", "make":
+        (stranger.top / "bin" / name).symlink_to("/bin/false")
+
+
+def start_two(stranger: Person, images: Images) -> str:
+    """Run a command across two nodes; return the words of `ssi start`."""
+    if stranger.uid:
+        subprocess.run(["chown", "-hR", f"{stranger.uid}:", stranger.home], check=True)
+    assert list(stranger.top.rglob("static/xterm/xterm.js"))
+    ssi = Ssi(stranger, images)
+    assert "web" in ssi("--help")
+    begun = ssi.try_("start", "2", "--token", "4000", within_s=1000)
+    assert begun.status == 0, begun.err
+    try:
+        assert ssi("exec", "1", "--", "onnode", "2", "hostname") == "node2\n"
+    finally:
+        assert stranger.start(["ssi-stop"]).wait() == 0
+    return begun.err
+
+
+def test_packages_need_no_compiler_and_share_their_images(
+    person: Person, images: Images, packages: Path
+) -> None:
+    by_pip = make_stranger(person, "stranger", "venv")
+    install_by_pip(by_pip, next(packages.glob("*.whl")))
+    hide_compilers(by_pip)
+    assert "install the root" in start_two(by_pip, images)
+    shutil.rmtree(by_pip.top)
+    by_apt = make_stranger(person, "stranger", "deb/usr")
+    subprocess.run(["dpkg-deb", "-x", next(packages.glob("*.deb")), by_apt.top.parent], check=True)
+    hide_compilers(by_apt)
+    assert "building" not in start_two(by_apt, images)
+
+
+@pytest.mark.usefixtures("packages")
+def test_a_git_url_builds_what_the_cache_lacks(person: Person, images: Images) -> None:
+    """pip installs the last commit. The cache has the checkout's kernel, and no root."""
+    stranger = make_stranger(person, "cloner", "venv")
+    make_home(stranger)
+    for name in "root", "ramdisk":
+        shutil.rmtree(stranger.home / "cache/ssi/images" / name)
+    install_by_pip(stranger, f"git+file://{TOP}")
+    said = start_two(stranger, images)
+    assert "building ramdisk" in said
+    assert "building kernel" not in said

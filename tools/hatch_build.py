@@ -1,0 +1,33 @@
+"""The build hook of the wheel: hatchling calls this for `make package` and for `pip install URL`.
+
+The wheel has a folder `ssi_home` that is laid out like a checkout. SSI_SHIPPED names a folder with
+built files to bring along; without that variable, the first start builds them.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+
+class Hook(BuildHookInterface):  # type: ignore[misc]
+    """Adds the files that git does not have."""
+
+    def initialize(self, _version: str, build_data: dict[str, Any]) -> None:
+        top = Path(self.root)
+        xterm = top / "src/ssi/web/static/xterm"
+        if not xterm.exists():
+            environment = {**os.environ, "PYTHONPATH": str(top / "src")}
+            # All but `ssi web` works without xterm.js.
+            subprocess.run(
+                [sys.executable, top / "tools/fetch_xterm.py", xterm], env=environment, check=False
+            )
+        if shipped := os.environ.get("SSI_SHIPPED"):
+            build_data["force_include"][shipped] = "ssi_home/shipped"
+            build_data["shared_data"][f"{shipped}/ssi.1"] = "share/man/man1/ssi.1"
+            build_data.update(tag="py3-none-linux_x86_64", pure_python=False)
