@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Requests a second at the cluster address, beside an address of IPVS alone, and one server.
 
 Each request has a connection of its own. All take turns. Then the director is killed under load.

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a node does to objects of another one, beside TCP between the same two nodes.
 
 Calls are set against a round trip of 64 bytes, bytes against a file that `cat` writes into a

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * calls COUNT PID: prints how many nanoseconds each of some system calls takes, medians of COUNT;
  * PID is a process to which signal 0 is sent.

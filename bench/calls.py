@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System calls under the filter against the same without it, and a kill of a foreign PID.
 
 The same program runs in one node's ramdisk, where there is no filter, and in its userland, in

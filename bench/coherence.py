@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What two processes do on shared files: on two nodes, and beside it both on one node.
 
 Both sides take turns; the ratio is that of a round. After each game the files are checked: each

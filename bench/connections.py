@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The pause that a client sees when its server moves, beside the same move without a connection.
 
 The server moves between nodes 1 and 2, a client on node 3 asks all the time by the cluster's

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A node dies while every node appends and fsyncs under flock: how long the others stand still.
 
 Each record that a writer has acknowledged must be in the file afterwards; the exit status is 1 when

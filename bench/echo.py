@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A bare TCP echo between two nodes: what others are set against."""
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What it costs to keep a node's users out of its kernel's memory (`ssi start --guarded`).
 
 Two clusters of one node do the same in turns: one as always, one guarded.

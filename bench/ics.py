@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """An empty question between two nodes' daemons against a bare TCP echo between the same nodes.
 
 Both ends are programs of their own in the ramdisks, of the daemons' own code, with a key and a port

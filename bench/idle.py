@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What an idle node costs the host: memory, two ways, and processor time.
 
 PSS is what the kernel charges the processes of a node's group; MemAvailable is the whole host's, so

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A node dies with a program that keepalive runs: how long until it runs on another node.
 
 Counted is from the moment the host has confirmed the death to the program's first line. Half of the

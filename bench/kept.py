@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes are killed again and again under keepalive: no program is lost, and none runs twice.
 
 Each program takes a lock of the whole cluster for as long as it lives, and notes when another one

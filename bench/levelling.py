@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Makespans and slowdowns of jobs on simulated nodes, by the code that levels real ones.
 
 What is simulated is the processors, the memory and the time that passes; the loads go round by

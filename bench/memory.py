@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Memory and semaphores that processes share: in and outside the SSI session, and between nodes.
 
 Outside is the ramdisk, where /dev/shm is a tmpfs and nobody hears of a wake. Between nodes two

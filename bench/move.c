@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * move MEBIBYTES FILE: what is moved. Holds so much memory, wakes each millisecond, and appends to FILE, when
  * it is ready and for each SIGUSR1, the longest time in which it did not run since the line before, in seconds.

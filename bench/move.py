@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Moves of a process between two nodes, beside CRIU alone on one node and a plain TCP copy.
 
 For each size: a move as `migrate` makes it, the time in which the process does not run, as it sees

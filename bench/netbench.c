@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * netbench: the whole userland of the two nodes that bench/network.py boots; runs as /init.
  *

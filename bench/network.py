@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Our switch against a kernel bridge with taps: bytes/s and round trip between two UML nodes.
 
 The two sides take turns, because a machine's speed changes by the minute; what counts is the ratio

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """inotify between nodes: how long a notice takes, and what a watched folder costs its writers.
 
 For the delay two players take turns: each creates a file when it hears of the other's file. For the

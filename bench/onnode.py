@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A command on another node: onnode against ssh, and against a bare TCP echo between the nodes.
 
 ssh has its key and knows the host; each time it opens a connection, as onnode makes a process. The

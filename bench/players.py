@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What bench/coherence.py runs in the nodes: ``players.py GAME ME SECONDS``, two at a time.
 
 Says "ready", waits for a line, plays for that long, and prints the number of its moves. Both play

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What it is worth that a node keeps to one processor of the host.
 
 The same cluster begins programs, with each node on a processor of its own and with nodes that go

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ps -ef` of a cluster against as many processes of one node, with and without our /proc.
 
 Three nodes run a third of the processes each, or the first runs all of them; in turns. For the

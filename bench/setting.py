@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the benches share: `ssi` as its user runs it, clusters of their own, medians.
 
 A bench takes a cluster number nobody uses and leaves nothing behind, also when it is interrupted.

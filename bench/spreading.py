@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Jobs on two real nodes: how long all of them take, with the load leveller and in other ways.
 
 best: what no arrangement can go below, all work divided by the nodes, or the longest job. Each way

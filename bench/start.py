@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Seconds from `ssi start N` until all is up, and until every console has a login prompt.
 
 Compared with one bare UML kernel that mounts a copy of the same root alone and runs the same getty.

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Reads and writes a second on a terminal and a pipe that a process has left behind.
 
 The process and its parent, who has the other ends, are on node 1; then the process moves to node 2.

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Bytes into a node and out of it by `ssi exec`, beside `cat` in the node and TCP between nodes.
 
 The kinds take turns. While the bytes go, the nodes must stay members, and `ssi exec -- true` tells

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The init node dies: how long until all others have a view without it, and its service runs again.
 
 A node is dead for the others when the host has confirmed it, which is as soon as its process has

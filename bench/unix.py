@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Unix sockets inside one node, in the SSI session and outside; between nodes beside TCP.
 
 Outside is the ramdisk, which the filter and the daemon have nothing to do with. Between nodes the

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a monitor costs the host while three idle nodes are watched; exit 1 above 2 % of a core.
 
 The figures have all processes of the cluster and of the monitor, beside the cluster alone in the

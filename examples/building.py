@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows `make -j` on all nodes: below bash-ll its compilers begin where there is least to do.
 
 A program of C is built twice, once on one node and once on all, without a change in its Makefile.

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a PostgreSQL server that keepalive keeps running, with its data on the shared root.
 
 Its node is killed while a client writes. All that was acknowledged is there afterwards, and two

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows what a cluster does: three nodes, one root, a process that moves, a crash.
 
 Each command is shown as a person would type it, with what it really said and how long it took. What

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a parallel program: MPI starts its ranks on three nodes, with `onnode` in place of ssh.
 
 The program computes how a rod cools, a third of it on each node. The result is compared with the

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a service that outlives its node: one line of inittab.ssi has it run once in the cluster.
 
 The node on which it runs is killed, and a client counts how long nobody answers.

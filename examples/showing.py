@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the examples have in common: a cluster, commands that are shown, claims that are checked.
 
 Each command is shown as a person would type it, with what it really said. Nothing is left behind,

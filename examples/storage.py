@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows files that outlive a node: three nodes write to one root, and one of them is killed.
 
 What a node was told to be on the disk is there afterwards, whole, and the others go on.

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a web server on all nodes behind the cluster's one address; a node dies, a server moves.
 
 nginx runs on each node; a visitor asks for pages all the time, and counts those that do not come.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * bash-ll: bash, what is started from which the load leveller may take to other nodes.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Bytes that wait: added at the end, taken from the beginning; and how they come and go.
  */

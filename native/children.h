@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The children of a ghost: those that it had as a process, and that have stayed. It tells how they fare,
  * and is no zombie's parent for longer than its body has not heard of it.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * command: what a person calls as `cluster`, `clusternode_num`, `onall`, ...: asks the node daemon.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The SSI filter: which system calls ssid hears of before the kernel does them.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What a ghost and the node daemon say to each other, within frames of the local socket (local.h): the
  * daemon orders, the ghost reports. Of this machine's byte order; ssi.node.process.orders is the same in

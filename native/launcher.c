@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * launcher NODE NAMESPACE SOCKET: the parent of all that is started in a node's userland.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the launcher and the node daemon say to each other: packets on a Unix socket, of this machine's
  * byte order. ssi.node.launcher is the same in Python.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * levelled.so: loaded into what is below bash-ll. A program that begins there may do so on another node.
  *

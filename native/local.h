@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: LGPL-2.1-or-later */
 /*
  * The caller's side of the node daemon's local socket, for programs of a node's userland.
  *

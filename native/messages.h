@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What sockets of the types SOCK_DGRAM and SOCK_SEQPACKET carry, as bytes: of each message its length (a
  * uint32_t), then itself. So one without bytes is no end. What poll() says of such sockets if it is asked

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * nosyslog: loaded into dlm_controld, which writes all it says to a file of the ramdisk as well.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * onnode, fast, place: have a command run on another node, and be its ghost here.
  *

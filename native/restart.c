@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * restart: has a process that was saved go on, as a child of this one, and ends as it does.
  *

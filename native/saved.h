@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the node daemon wants of checkpoint and restart, in frames of kind ORDER; what became of it is
  * answered in a REPORT of four bytes: 0 or an errno. ssi.node.applets.saved is the same in Python.

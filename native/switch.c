@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * switch: the Ethernet switch of one virtual cluster, in user space, without any privilege.
  *

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the summary of a run says of the machine it ran on."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Put xterm.js among the files of `ssi web`: `fetch_xterm.py FOLDER`.
 
 The files come from Debian's package, through this machine's mirror. Debian 12 has a version that

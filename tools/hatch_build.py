@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The build hook of the wheel: hatchling calls this for `make package` and for `pip install URL`.
 
 The wheel has a folder `ssi_home` that is laid out like a checkout. SSI_SHIPPED names a folder with

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Make the wheel and the Debian package from the built images: `package.py FOLDER`."""
 
 from __future__ import annotations

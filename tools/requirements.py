@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Prints the Python packages that a pyproject.toml asks for: its dependencies and the extras named.
 
 requirements.py PYPROJECT [EXTRA]...

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Run the tests that boot clusters, and those that fail a second time: `test_clusters.py WORKERS`.
 
 A machine that others use takes its processors away for seconds, and a node that is not run for its

@@ -1,4 +1,5 @@
 #!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Asks a service again and again until its input ends, and says when another node answers.
 
 It knows where the service may be, as a name in DNS can have several addresses. When the node that

@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Says of each node that a compiler runs there, once, until its input ends."""
 
 from __future__ import annotations

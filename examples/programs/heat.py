@@ -1,4 +1,5 @@
 #!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How a warm rod cools whose ends are kept at 0: each rank has a part of it.
 
 In each step a cell takes on some of what its neighbours have. At the ends of a part a neighbour is

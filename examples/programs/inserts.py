@@ -1,4 +1,5 @@
 #!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Inserts one number after the other into a table of PostgreSQL, a transaction each.
 
 Says each number that the server has acknowledged, and when. Ends when its input does.

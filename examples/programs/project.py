@@ -1,4 +1,5 @@
 #!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Writes a program of C with its Makefile into a folder: `project.py FOLDER`."""
 
 from __future__ import annotations

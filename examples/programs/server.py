@@ -1,4 +1,5 @@
 #!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Tells who asks by HTTP on which node it runs."""
 
 import http.server

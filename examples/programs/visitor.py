@@ -1,4 +1,5 @@
 #!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Asks for a page again and again until its input ends: `visitor.py ADDRESS [PORT]`.
 
 It names each node that answers, once, and says at its end how many pages have not come since then.

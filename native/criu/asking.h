@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * A question to the node daemon about a move, and its answer (move.h): that may have the words of a program, its
  * arguments and variables.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Has a process that we trace become a ghost, in its place: the same PID, parent, group and session. The
  * ghost itself closes the descriptors that do not stay.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * enter NAMESPACE PROGRAM [ARGUMENT]...: runs a program of another mount namespace, as nsenter(1) would,
  * which takes longer to load than to run.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The end that the other side of a connection has sent, where the connection is restored: CRIU sends it again, to the
  * socket itself, by the functions of libnet. Of that library CRIU uses no more than these.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * homecoming MOVE: what a ghost becomes when its body comes home; set-user-ID root, as CRIU must be root.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The memory of a process that leaves: kept by a process that shares it and never runs, and served to who brings
  * it when the process goes on (pager.c).

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the end of a thread, or its exec, would write to its memory: nothing, when somebody else keeps that.
  */

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the plugin and the node daemon say to each other: one packet each way. Of this machine's byte
  * order; ssi.node.migration.barrier is the same in Python.

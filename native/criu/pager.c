@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * pager LISTENER CONNECTION PAGES: brings the memory of a process that goes on here before all of it has come.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /* What pages are asked for and brought by: as CRIU has it (criu/page-xfer.c). */
 #ifndef SSI_PAGES_H
 #define SSI_PAGES_H

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Where CRIU puts the mappings of a process together, before each has its own place.
  *

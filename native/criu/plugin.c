@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * CRIU's plugin: the two places in which a move waits for the node daemon's word, and the descriptors
  * that are the remote device's.

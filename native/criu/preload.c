@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Preloaded into CRIU: what a node wants otherwise, without another CRIU.
  *

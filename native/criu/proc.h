@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the kernel says of a process, in its own /proc: there it is the process, and no ghost yet.
  */

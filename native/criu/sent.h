@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The memory of a process that leaves, sent at once: straight from there, by who keeps it.
  */

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Has a process that we trace make system calls, by an instruction that it has: nothing in its memory is changed
  * for that, and the instruction stays for whoever has the memory later.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Calls in which a process waits while it is moved: they begin anew, and end when they would have ended.
  *

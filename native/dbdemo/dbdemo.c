@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * dbdemo FILE: "processes" the records of a file, a line each, on whichever node of the cluster it is told.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: LGPL-2.1-or-later */
 /*
  * libssi: libcluster's calls, answered by the node daemon's applets api-...
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: LGPL-2.1-or-later */
 /*
  * libssi: what a program can ask about the cluster it runs in. Link with -lssi.
  *

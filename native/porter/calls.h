@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the parts share that do calls of other nodes: calls.c, workers.c and kept.c.
  */

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What goes through connections by named Unix sockets: between the local socket and the line to the other porter.
  * A child, the opener, opens files that are passed on; streams stay, and become devices for the node that they are

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What this node's processes do to objects of other nodes: requests of the kernel, by the channel of /dev/ssi.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The ioctls that a descriptor of another node knows: how much the argument points to, as most of the old
  * numbers tell no size. What takes descriptors or addresses is not among them.

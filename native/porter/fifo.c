@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * FIFOs whose pipes are in this node's kernel: the ends that processes of other nodes have.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What porters say to each other and to their node daemons: frames, each with `length` bytes of data behind
  * it, of this machine's byte order. ssi.node.porter.frames is the same in Python.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * This node's objects of System V IPC, as processes of other nodes use them.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What objects are that outlive their nodes. Each is said to the nodes that use it, along with the answers to
  * those; if its node dies an heir makes it anew, as it was said last.

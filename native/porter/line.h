@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * A line: a stream by which frames come and go. What does not go at once waits in `out`.
  */

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Messages of sockets that carry such (../messages.h), which are read and written in pieces.
  */

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * porter SOCKET ROOT USERLAND: has what nodes do to each other's objects done.
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What the parts of a porter have in common, and the headers that nearly all need: each includes this one first.
  * porter.c says what a porter is.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Small files: of /proc, and in RAM, where the next porter finds them if this one is killed.
  */

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What is under way for this node's processes and its daemon on other nodes, and where handles lead.
  */

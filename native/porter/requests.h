@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What is under way on other nodes: requests.c, and what is special of those of the kernel (channel.c) and of
  * system calls (syscalls.c).

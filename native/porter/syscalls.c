@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * System calls that the kernel holds until it is told what becomes of them (../filter.h).
  *

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * What a porter is told of connections by named Unix sockets, and what two porters say on the line of one.
  * ssi.node.unix.links is the same in Python.

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Open files that somebody passes on with SCM_RIGHTS to another node: what is said of one, and the process
  * that opens it there. A root that recovers keeps that process, or the daemon of another node which it asks

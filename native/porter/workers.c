@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Who waits in the kernel for the porter: a worker does one call; a holder has one object, and does all that is done
  * to it. Both are forks of the porter. A holder turns the same loop, with the porter as its daemon.

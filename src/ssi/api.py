@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: LGPL-2.1-or-later
 """What a Python program can ask about the cluster it runs in: `import ssi.api`.
 
 Each call asks the node daemon, and waits up to ten seconds while that is being restarted. In C the

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Clusters for the tests: one of three nodes that gentle tests share, others for who needs them."""
 
 from __future__ import annotations

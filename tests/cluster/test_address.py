@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's addresses lead to the programs that listen, and outlive nodes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes come and go in any order, and the root outlives them all."""
 
 from __future__ import annotations

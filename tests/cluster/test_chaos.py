@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes die at random, the init node among them: nothing runs twice, and nothing is lost."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes are saved into files, and go on from there."""
 
 from __future__ import annotations

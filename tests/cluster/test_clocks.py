@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The nodes' clocks agree, whatever a person sets."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What scripts and programs in a node can ask about the cluster."""
 
 from __future__ import annotations

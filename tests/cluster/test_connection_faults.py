@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A node dies while a server moves: the clients lose no line, or hear a reset."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """TCP connections move with their process, and nobody at the other end notices."""
 
 from __future__ import annotations

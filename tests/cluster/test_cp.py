@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi cp`: files between the host and the nodes."""
 
 from __future__ import annotations

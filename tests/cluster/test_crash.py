@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes die, and nothing that was acknowledged is lost."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The node daemon is killed again and again, under load: nothing a user runs is harmed."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The demo of process movement of 2002, typed at a real console: records go on wherever it runs."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/devfs has the devices of all nodes, and what is done to them is done on their nodes."""
 
 from __future__ import annotations

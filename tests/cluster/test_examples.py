@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The scripts in examples/, run as a person runs them: each checks what it claims."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi exec`: streams, statuses, signals."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi exec` and terminals: one for the command, and the person's own in the background."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process that moves keeps its children, wherever these are."""
 
 from __future__ import annotations

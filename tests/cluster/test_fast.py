@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """fastnode and fast: the node with the least to do."""
 
 from __future__ import annotations

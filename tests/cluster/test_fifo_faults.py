@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """FIFOs while nodes and daemons that take part die: the rest goes on as when processes end."""
 
 from __future__ import annotations

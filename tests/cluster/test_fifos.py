@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """FIFOs on the root connect processes on all nodes as a FIFO does on one machine."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Calls that look at or change a process of any node, and descriptors of such processes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/proc/PID/goto and cantmove of any process on any node, libraries and commands that use them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """docs/HOWTO.md, typed as it is printed: at a person's shell, and at the nodes' consoles."""
 
 from __future__ import annotations

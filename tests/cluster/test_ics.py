@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The port on which the nodes' daemons talk: who is no daemon is refused, and does no harm."""
 
 from __future__ import annotations

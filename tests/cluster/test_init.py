@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's one init: its entries run where they should, once, whatever dies."""
 
 from __future__ import annotations

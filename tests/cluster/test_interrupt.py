@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ctrl-C, and worse, at any moment: a start leaves nothing behind, an add leaves the others be."""
 
 from __future__ import annotations

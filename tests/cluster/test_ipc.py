@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System V queues and semaphores: same key, same object, on every node."""
 
 from __future__ import annotations

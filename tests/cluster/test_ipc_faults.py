@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System V IPC while nodes and daemons die: objects survive, undo of the dead is done."""
 
 from __future__ import annotations

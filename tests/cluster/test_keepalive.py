@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Registered programs are kept running: whatever dies, none is lost and none runs twice."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The root that a cluster has kept goes on with the programs of this version of ssi."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes whose memory follows: they go on before it has come, and all of it comes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The load leveller: work spreads over the nodes by itself, and who is to stay stays."""
 
 from __future__ import annotations

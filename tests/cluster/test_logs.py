@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi logs`: what all nodes said, in order, also when some are dead."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Many processes: what they leave behind is nothing."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One end of a pair that carries messages moves: SOCK_DGRAM and SOCK_SEQPACKET."""
 
 from __future__ import annotations

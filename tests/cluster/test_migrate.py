@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes move: what they were doing goes on."""
 
 from __future__ import annotations

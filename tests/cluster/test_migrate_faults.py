@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A move during which something dies: one process is left, or its parent sees its death."""
 
 from __future__ import annotations

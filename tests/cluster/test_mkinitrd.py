@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`cluster_mkinitrd` in a node makes the ramdisk that `ssi build ramdisk` makes on the host."""
 
 from __future__ import annotations

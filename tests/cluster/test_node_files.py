@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What must differ by node does, and /cluster/nodeN shows it to all; everything else is one."""
 
 from __future__ import annotations

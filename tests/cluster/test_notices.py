@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """inotify hears of what other nodes do to the root."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a cluster of an older version has kept opens in this one: root, files, checkpoints."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`onall`: a command on all nodes, as the one who asks for it."""
 
 from __future__ import annotations

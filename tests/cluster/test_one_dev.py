@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/dev is one: wherever a process runs its names mean the devices of its home."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """onnode: a command runs on another node as if it ran here. What is typed is tested elsewhere."""
 
 from __future__ import annotations

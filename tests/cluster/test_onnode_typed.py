@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """onnode as a person sees it: typed at consoles, what the screen shows."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The wheel, the Debian package and a git URL: from nothing to two nodes, outside the checkout."""
 
 from __future__ import annotations

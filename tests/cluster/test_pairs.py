@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One end of a socket pair moves, the other one is another process's."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """PIDs: each node has a range of its own."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The porter of a node is killed: its users hear of that, and the next use works."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """POSIX message queues while nodes and daemons die: nothing is lost or doubled, nobody hangs."""
 
 from __future__ import annotations

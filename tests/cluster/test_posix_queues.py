@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """POSIX message queues: same name, same queue, on every node."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/proc of any node shows the processes of all."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Real programs, moved at least ten times while they work: what they do is the same as unmoved."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi ps` and `ssi kill`: all processes of a cluster, from the host."""
 
 from __future__ import annotations

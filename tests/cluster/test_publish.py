@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ports of the host that lead to nodes, and to the cluster's address."""
 
 from __future__ import annotations

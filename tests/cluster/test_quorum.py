@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The network fails: no joiners found a cluster beside a living one, a split has one side.
 
 A node that writes may have the locks for it already, and misses the others later.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What apt installs runs: once in the cluster or on each node, whatever dies."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Memory that processes of several nodes share, and semaphores, mutexes and conditions in it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The whole cluster goes down by one word, typed anywhere."""
 
 from __future__ import annotations

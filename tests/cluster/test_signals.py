@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Signals from any node to any process, as on one machine."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process that cannot be restored where something stands for it stays where it was."""
 
 from __future__ import annotations

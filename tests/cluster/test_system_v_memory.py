@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System V shared memory: one segment on all nodes, whose content is the same on all."""
 
 from __future__ import annotations

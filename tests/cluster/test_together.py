@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Three nodes are one: membership, names, one root, locks and mappings that hold between them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi top`, `cluster top` and `ssi events`: each key ends in a fact that the nodes confirm."""
 
 from __future__ import annotations

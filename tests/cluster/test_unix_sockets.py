@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Unix sockets on the root connect processes on all nodes as one does on one machine."""
 
 from __future__ import annotations

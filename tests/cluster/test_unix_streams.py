@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Pipes, FIFOs and terminals that are passed on to other nodes by SCM_RIGHTS."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One view on every member, whatever joins, dies and is restarted."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi web` in a real browser: each action ends in a fact that the nodes confirm.
 
 Screenshots go to build/screenshots.

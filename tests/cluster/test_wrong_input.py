@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Wrong input: one line that says what, perhaps one with the remedy, a status, and nothing left."""
 
 from __future__ import annotations

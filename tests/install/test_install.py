@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`make install`: an installation that needs nothing of the checkout, and goes without a trace."""
 
 from __future__ import annotations

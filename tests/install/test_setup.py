@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`make setup`: asks for root only for what is missing, and says what for."""
 
 from __future__ import annotations

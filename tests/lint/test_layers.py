@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Imports go one way, and some things are not done anywhere."""
 
 from __future__ import annotations

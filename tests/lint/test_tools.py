@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Linters are tests: what they say, they say before anything is merged."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The tree as a stranger gets it: nothing of this machine, every verb explained."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /* Has unmapped its vdso. Says its PID; and at SIGUSR1 the node that it is on. */
 #define _GNU_SOURCE
 #include <signal.h>

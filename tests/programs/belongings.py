@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process with one of each kind of thing that one may have; at SIGUSR1 it says how they are.
 
 Each check prints its name and "ok", or what is wrong.

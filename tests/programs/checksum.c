@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Four threads that go over a megabyte each, round by round; after each round one of them says its
  * number and a checksum of all. At SIGTERM, or after as many rounds as the argument says, it ends;

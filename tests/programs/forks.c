@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * forks COUNT: makes COUNT children, one after the other, and prints the lowest and the highest of
  * their PIDs and how often the numbers began again.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Holds memory, and uses it as soon as it finds itself on another node: `lazy.py WHAT MIB`.
 
 Prints its PID; then, when it has moved, the node and whatever is wrong with its memory.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Numbered lines by TCP: `lines.py serve PORT` answers them, `lines.py ask HOST PORT` counts.
 
 The server says its PID, and answers each line with it and its node. It does no more than one thing

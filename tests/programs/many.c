@@ -1,3 +1,4 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
 /* many COUNT: has COUNT children that do nothing until they are killed, then says how many there are. */
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A parent and a child with ends of pairs that carry messages send each other some of all sizes.
 
 Usage: messages.py FILE: until there is such a file. They say their PIDs; then of each end is said

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Moves children of its own about while something is killed in the midst of it; on node 1.
 
 Each line of standard input is a case, as JSON: the nodes from and to which it moves, the point, on

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A parent and a child with one end each of a socket pair send each other bytes, and then the end.
 
 Usage: pairs.py FILE: until there is such a file. They say their PIDs; then of each is said

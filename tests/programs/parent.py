@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Has children, and tells how they fare: one line of answer for each line of its input."""
 
 import os

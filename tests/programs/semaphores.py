@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Uses what processes share by memory: named semaphores, a mutex and a condition in a file.
 
 play NAME ME ROUNDS: takes turns with the other player, each waiting for a semaphore of his own.

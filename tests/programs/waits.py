@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Waits SECONDS in each call that has a timeout, all at once; says of each how long it took."""
 
 from __future__ import annotations

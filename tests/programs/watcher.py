@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Watches FOLDERS and files with inotify and says what it hears, a line for each event."""
 
 import ctypes

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that a test starts, and that end with it."""
 
 from __future__ import annotations

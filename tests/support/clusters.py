@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Clusters under test: `ssi` as a person types it."""
 
 from __future__ import annotations

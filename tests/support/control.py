@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Requests that tests send straight to a supervisor, as `ssi exec` and `ssi ls` would.
 
 The tests run thousands of commands, and a Python for each took a fifth of their time.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process on node 1 with children, which it tells of (tests/programs/parent.py)."""
 
 from __future__ import annotations

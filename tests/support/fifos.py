@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes in nodes that do what they are told with FIFOs and devices, and say what came of it."""
 
 from __future__ import annotations

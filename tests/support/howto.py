@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """docs/HOWTO.md as something to type: its commands, where each is typed, what it prints."""
 
 from __future__ import annotations

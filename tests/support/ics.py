@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Daemons' internode communication on loopback, without TLS where Python lacks it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes in nodes that use System V IPC as they are told, and say what came of it."""
 
 from __future__ import annotations

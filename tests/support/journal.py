@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Writers that acknowledge each record once it is on the shared disk, and the check of them all."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The local server with a cluster behind it, run beside a test that calls it as programs do."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Monitors as a person has them: `top` on a screen, `ssi web` in Debian's Chromium."""
 
 from __future__ import annotations

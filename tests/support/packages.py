@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Debian's packages in a cluster's root, for tests of what the root itself does not have."""
 
 from __future__ import annotations

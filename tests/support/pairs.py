@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Programs with the two ends of a socket pair in two processes, either of which may move."""
 
 from __future__ import annotations

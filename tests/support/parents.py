@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process with one child, which it does not wait for until it is told to."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The person whom the cluster tests are: a normal user, also when the tests run as root."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Programs of tests/programs, for nodes."""
 
 from __future__ import annotations

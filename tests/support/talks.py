@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A server and its clients that talk by TCP, and check each line (tests/programs/lines.py)."""
 
 from __future__ import annotations

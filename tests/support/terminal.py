@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A person's terminal: what `ssi console` or another command shows, and what is typed there."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Errors that a daemon has met and only its log tells of: a test must not pass over them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The files of this project, and the tools that look at them."""
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import pytest
 
 from ssi.host.paths import TOP
 
-NOT_OURS = {"__pycache__", ".venv", ".git", "build", "xterm"}
+NOT_OURS = {"__pycache__", ".venv", ".git", "xterm"}
 HIDDEN_BUT_OURS = {".ci", ".gitignore"}
 
 
@@ -21,7 +22,7 @@ def list_files(folder: Path = TOP) -> Iterator[Path]:
     """Yield the project's files: no products, no caches, nothing of version control."""
     for entry in sorted(folder.iterdir()):
         hidden = entry.name.startswith(".") and entry.name not in HIDDEN_BUT_OURS
-        if hidden or entry.name in NOT_OURS or entry.is_symlink():
+        if hidden or entry.name in NOT_OURS or entry == TOP / "build" or entry.is_symlink():
             continue
         if entry.is_dir():
             yield from list_files(entry)

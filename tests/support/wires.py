@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Frames and wires for tests of the switch."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A program that works while it is moved, and says a line for each step."""
 
 from __future__ import annotations

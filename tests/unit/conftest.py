@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Unit tests leave nothing behind: no process, no descriptor."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi add`: boot more nodes of a running cluster; those that are up are passed over."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi build`: make the kernel, the ramdisk and the root, if they are stale."""
 
 from __future__ import annotations

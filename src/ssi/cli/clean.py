@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi clean`: remove what a crash of this machine, or of a supervisor, left behind.
 
 Running clusters are not touched, and roots of stopped ones are kept unless --kept says otherwise.

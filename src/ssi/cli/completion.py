@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi completion`: what makes a shell complete verbs, options, nodes and clusters.
 
 Load it with `eval "$(ssi completion bash)"`.

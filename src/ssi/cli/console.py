@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi console`: attach to a node's console. Ctrl-] detaches; the node does not notice.
 
 After a reboot it is attached again.

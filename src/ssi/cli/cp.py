@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi cp`: copy files between this host and a node, with modes and times.
 
 NODE:PATH is a file of the node, any other word one of this host (write ./a:b for a name with a

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi doctor`: what this machine lacks for clusters to be built and run, and the remedies.
 
 Things are there to run clusters, to build images, or to test; extra ones make something better, and

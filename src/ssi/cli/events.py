@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi events`: print the events of a cluster: nodeup, nodedown, takeover and move.
 
 The command prints the last 100 events, and then each new event until the cluster ends.

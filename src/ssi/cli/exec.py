@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi exec`: run a command in a node; streams and exit status are passed on.
 
 The command gets this standard input, as with ssh: in a loop that reads a pipe give -n. Of a file it

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi kill`: send a signal to processes of a cluster, whichever node they are on.
 
 It is done by kill(1) of the lowest node that is up, whose error lines and exit status these are.

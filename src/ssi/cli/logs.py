@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi logs`: what the nodes' daemons and the supervisor have said, in order of time.
 
 Each line has its time (UTC), its node, the number of that node's view of the cluster (0 before it

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi ls`: the running clusters, their nodes and when they were started."""
 
 from __future__ import annotations

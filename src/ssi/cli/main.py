@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The command `ssi`: parse, dispatch, print an expected error, exit with its status."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The manual page ssi(1), made from the command line's parser."""
 
 from __future__ import annotations

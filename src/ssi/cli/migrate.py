@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi migrate`: move processes of a cluster to a node, wherever they are.
 
 It is done by migrate of the lowest node that is up, whose error lines and exit status these are.

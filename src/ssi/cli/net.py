@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi net`: partitions, losses and delays of the virtual network, on purpose.
 
 partition 1,2 3   frames pass only inside a group; the nodes named in none are one more

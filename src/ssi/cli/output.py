@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What commands print. stdout is the result, stderr is talk."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a build shows of its progress: a bar on a terminal, timed lines elsewhere."""
 
 from __future__ import annotations

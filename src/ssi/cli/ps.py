@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi ps`: the processes of people on all nodes of a cluster, each once, where it runs.
 
 What each node has for itself is not shown without --all: its kernel's threads, the daemons of its

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi publish`: lead ports of this host to the cluster's address, while the cluster runs.
 
 8080:80           port 8080 of this host to port 80; only this host may connect

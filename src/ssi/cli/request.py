@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the verbs about running clusters share: which cluster is meant, and asking it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi rm`: crash nodes, as a power failure would. The other nodes are not told."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi start`: boot a cluster and return when its nodes are members and have mounted the root."""
 
 from __future__ import annotations

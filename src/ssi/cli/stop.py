@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi stop`: take a cluster down in order, or only some of its nodes.
 
 What runs on such a node goes to others first, if it can move. What has not left within the time is

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Rows as a table for people. Apart, as rich takes longer to load than most verbs to run."""
 
 from __future__ import annotations

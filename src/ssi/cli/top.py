@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi top`: show the nodes, processes and events of a cluster in this terminal.
 
 Keys signal, move and pin processes, and add and crash nodes; ? lists the keys. In a node the same

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi web`: show a cluster in a browser, until Ctrl-C.
 
 The command prints an address with a token. The token gives the rights of root in all nodes.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Windows for the consoles of nodes: an xterm or a tmux window each."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The addresses of the virtual network: everything follows from a node's number.
 
 They are 192.168.50.0/24, and for IPv6 a unique local network (RFC 4193), in which the last part

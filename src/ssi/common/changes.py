@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Waiting for a condition that somebody else's action makes true."""
 
 from __future__ import annotations

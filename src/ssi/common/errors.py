@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: LGPL-2.1-or-later
 """Errors a person is expected to meet: what happened, on which object, and the remedy.
 
 Libraries raise these; only `ssi.cli.main` prints one and exits with its status. Anything else that

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Events: nodes that came and went, takeovers and moves, as `ssi events --json` prints them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files as a stream: one end sends them, the other makes them anew (`ssi cp`).
 
 The host imports this module. A node gets its text and runs it by the root's own Python, as the root

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: LGPL-2.1-or-later
 """How programs of a node's userland talk to its daemon: one request, then frames both ways.
 
 docs/protocol.md has the format; native/local.h is the same in C. All numbers are little-endian.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A connection that carries messages: an asyncio stream with the wire's lines on it."""
 
 from __future__ import annotations

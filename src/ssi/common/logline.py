@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One line of a log. Nodes and host write the same, so that all logs can be merged in order."""
 
 from __future__ import annotations

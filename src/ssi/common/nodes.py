@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Node numbers and sets of them: parsing what people type, folding what they read."""
 
 from __future__ import annotations

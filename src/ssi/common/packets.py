@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a command that runs in a node and its client say to each other: packets of plain bytes.
 
 A packet is a head and up to MAX_DATA bytes. Between client and supervisor the connection carries

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Log files of limited size."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Samples: the figures of all nodes and processes at one moment."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The bytes of a command that runs elsewhere: chunks one way, credit the other.
 
 Without credit a reader that sleeps would make the line fill up, and a request to fence would wait

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Reading what others append to a file."""
 
 from __future__ import annotations

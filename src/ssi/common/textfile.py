@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Reads text files that people write, as their editors save them, alike in every locale."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """inotify(7): a descriptor that is readable when files or folders have changed."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Messages as lines of JSON, read field by field into declared types.
 
 One message is one line, so a reader that comes in the middle (a daemon was restarted) is right

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The user's own defaults: ~/.ssiuml/ssiuml.conf, with the keys of the 2002 HOWTO."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that stand for disks: sparse copies, reflinks where the file system has them, room."""
 
 from __future__ import annotations

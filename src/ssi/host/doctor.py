@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this machine must have and allow for clusters to be built and run, with the remedies."""
 
 from __future__ import annotations

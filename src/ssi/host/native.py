@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Small C programs: of the host, compiled on demand into the cache, and of the nodes."""
 
 from __future__ import annotations

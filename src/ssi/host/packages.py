@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The Debian packages that this project needs on the host: reads packages.txt."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where things are: the checkout or installation, the cache, the state and run-time folders."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Trying out what this machine's kernel lets an ordinary process do."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The terminal of the person at the host."""
 
 from __future__ import annotations

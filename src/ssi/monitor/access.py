@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Access: how a monitor reaches its cluster, from the host or from a node."""
 
 from __future__ import annotations

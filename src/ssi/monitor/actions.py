@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Actions: each key and button of a monitor runs a command that the user could have typed."""
 
 from __future__ import annotations

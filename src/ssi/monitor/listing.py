@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The picture as rows for people: nodes, and processes that are sorted, filtered or a tree."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The picture: all that a monitor knows of its cluster, kept current from the feed."""
 
 from __future__ import annotations

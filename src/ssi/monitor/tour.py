@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The tour: the HOWTO's demos as steps. The user does each step, and the picture confirms it."""
 
 from __future__ import annotations

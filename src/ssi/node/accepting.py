@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Connections that come: none is left open when who accepts or attends it is cancelled.
 
 The event loop's own sock_accept() loses one that has come in the moment of the cancellation, and

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Asking another node until it answers or is dead: its daemon may be away for a while."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How a node comes up: ring, admission, locks, root, userland. Each phase is told to the host."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The nodes' clocks agree: all go by the init node's, which goes by whatever its machine has.
 
 A node asks the init node for its time, of a few answers takes the one that came quickest, and slews

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's part in the replicated state: it joins the group, proposes, and tells of changes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A running command: a transport carries its streams, and signals to its process group."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Commands that the host runs in this node (`ssi exec`)."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Log lines about those who send nonsense: one in a while, so that nobody can fill the log."""
 
 from __future__ import annotations

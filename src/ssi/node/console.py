@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The node's console: it has the size of the window in which the host shows it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """corosync on this node: its configuration, and its start."""
 
 from __future__ import annotations

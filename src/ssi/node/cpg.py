@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """corosync's closed process groups through libcpg: messages that all members get in one order."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The node daemon: one TaskGroup with a task for each service."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The logs of the ramdisk's other daemons: followed into the node's log, and kept small."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """dlm_controld on this node: its configuration, its start, and what it must be told."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Points at which a test has something die: this daemon, this node, CRIU, connections."""
 
 from __future__ import annotations

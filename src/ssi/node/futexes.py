@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Futexes in files of the root: who waits for one on another node is woken as well.
 
 Semaphores and mutexes that processes share are words of a file that all have mapped, and the same

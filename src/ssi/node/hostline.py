@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The serial line to the host's supervisor: who hears what comes, and what is said.
 
 It is a wire of its own, so that admission works when the network does not. A real machine has none;

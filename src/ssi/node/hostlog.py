@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's log lines on their way to the host, where they outlive the node."""
 
 from __future__ import annotations

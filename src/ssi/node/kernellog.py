@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The kernel's warnings and errors: they are in the node's log, and not on its console."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The launcher's client: what is started in the userland, and how it ended, whoever asked for it.
 
 native/launcher.c is the other side, native/launcher.h the packets. It outlives this daemon: what it

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One node leaves in order: users first, then the root, the locks, the ring, the power."""
 
 from __future__ import annotations

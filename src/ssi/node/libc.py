@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System calls and functions of the C library for which Python has none."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The socket on which programs of the userland call this daemon; an applet answers each name.
 
 The socket's folder is bind-mounted in the userland (make-userland): when the daemon restarts, the

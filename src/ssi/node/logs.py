@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The daemon's log: a file in RAM, and whatever else wants the lines of this node."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The event loop of this daemon, which asks the kernel less than that of Python.
 
 A virtual node reads its clock by a system call, and each turn of Python's loop reads the clock and

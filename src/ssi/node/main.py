@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Start of the node daemon: corosync first, as it needs longest, then the rest of Python."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Follows corosync: its view goes to the host, the host's word on votes goes to corosync."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Netlink, as far as this daemon asks the kernel by it: attributes, one request, its answers."""
 
 from __future__ import annotations

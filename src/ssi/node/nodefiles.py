@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A node's own files on the shared root: /cluster/nodeN, which all nodes see.
 
 /sbin/make-userland makes the folder and mounts its parts where they belong. What need not be done

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """File-change notices between nodes: inotify hears of what other nodes do to files of the root.
 
 The kernel (image/kernel/patches/fsnotify-elsewhere.patch) tells which inodes processes of this node

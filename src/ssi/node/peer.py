@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who is at the other end of a Unix socket, as the kernel knows it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's range of PIDs: what people start has a number that no other node gives.
 
 A PID is ``node << 15 | local``. The kernel counts on from the last one it gave, and after the

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes of the ramdisk that outlive the node daemon."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Programs that run: their files are not written to, on whichever node.
 
 A kernel knows which programs it runs itself, and answers ETXTBSY. When a process here opens an

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """corosync's view of the cluster, through its C libraries libquorum and libvotequorum."""
 
 from __future__ import annotations

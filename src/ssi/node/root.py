@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The shared root, and the userland that lives on it in a mount namespace of its own."""
 
 from __future__ import annotations

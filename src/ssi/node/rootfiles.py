@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What files of the root are called among the nodes: by their handles, which no rename changes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's log lines in files on the shared root, where all nodes can read them.
 
 This daemon must never wait for the root, so a process of the userland writes them. It gets them

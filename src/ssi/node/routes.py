@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The addresses, routes and rules of this node's kernel, by netlink."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Commands that users of any node run here, as themselves (`onall`)."""
 
 from __future__ import annotations

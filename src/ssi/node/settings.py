@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the kernel command line tells a node: who it is, and of which cluster."""
 
 from __future__ import annotations

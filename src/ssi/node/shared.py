@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a cluster has only one of, beside processes: each part's service on this node."""
 
 from __future__ import annotations

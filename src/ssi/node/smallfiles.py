@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that are read or written whole, in as few system calls as that takes.
 
 open() of Python makes four more, to find out what it has opened: a fifth of a millisecond on a

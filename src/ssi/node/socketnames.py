@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Names of Unix sockets on the root, which others see: image/kernel/patches/unix-names.patch."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The one process space, as this node takes part in it."""
 
 from __future__ import annotations

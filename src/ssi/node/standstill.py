@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """If this daemon stands still, what each of its threads is doing is said on the node's console.
 
 A log would not do: nobody carries it then. The usual reason is a call that waits for the root, in

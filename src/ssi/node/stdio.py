@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The standard streams of a command, as the daemon has them: three pipes, or a terminal."""
 
 from __future__ import annotations

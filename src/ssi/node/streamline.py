@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The serial line that carries the streams of commands which the host runs (common.packets)."""
 
 from __future__ import annotations

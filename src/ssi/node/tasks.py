@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Work that goes on by itself."""
 
 from __future__ import annotations

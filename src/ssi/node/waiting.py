@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Waiting: for descriptors, their close, and what announces nothing, as kernel files."""
 
 from __future__ import annotations

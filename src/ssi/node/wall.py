@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Tells everybody who has a terminal on this node.
 
 Terminals are found by who runs on them: trixie's wall(1) asks systemd-logind, which no node has.

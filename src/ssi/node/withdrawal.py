@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this node does when its root's file system has given up.
 
 After an error of the disk GFS2 withdraws: all that is done on the root fails here from then on, and

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`cluster top`: show the nodes, processes and events of this cluster; ? lists the keys."""
 
 from __future__ import annotations

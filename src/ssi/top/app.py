@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The loop of `top`: keys become actions, and each change of the picture is drawn."""
 
 from __future__ import annotations

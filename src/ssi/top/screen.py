@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The widgets of the screen: title, nodes, processes, a panel, recent lines, and a prompt."""
 
 from __future__ import annotations

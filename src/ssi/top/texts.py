@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The lines of the screen as urwid's markup. No fact depends on a colour."""
 
 from __future__ import annotations

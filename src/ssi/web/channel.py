@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A channel is a WebSocket on which the server waits until the page has used what it got.
 
 So a page that sleeps, or a slow network, fills no buffer and gets no stale pictures afterwards.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The door admits a page that knows the secret: the token, or the password.
 
 The page sends the secret in the body of each request. A cookie would also go to every other server

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The channel of the logs: the lines of `ssi logs -f`."""
 
 from __future__ import annotations

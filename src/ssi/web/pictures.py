@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The channel of the picture: each page that is visible has a picture of its own."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The server of `ssi web`: the page's files for everybody, channels and actions behind the door."""
 
 from __future__ import annotations

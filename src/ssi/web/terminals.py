@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The channels of terminals: a shell of root in a node, and a node's console."""
 
 from __future__ import annotations

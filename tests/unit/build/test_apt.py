@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Reading the host's package sources, in all the ways people write them."""
 
 from __future__ import annotations

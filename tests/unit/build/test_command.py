@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Running tools: what they say, what is missing, and that nothing of them is left."""
 
 from __future__ import annotations

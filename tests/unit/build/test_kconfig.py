@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Configuration fragments: merged, and seen to have come true."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Artifacts: when they are made again, why, and what an interruption leaves."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The root: recipes, our own files in it, and the installer's words."""
 
 from __future__ import annotations

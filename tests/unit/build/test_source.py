@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which kernel sources are taken, and our patches."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the command line loads: a script with many commands waits for each."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi publish`: which of its words is the cluster."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Windows for consoles: where they are possible, and never in the way of a start."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The addresses of the virtual network."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files as a stream: both ends of `ssi cp`, as a node runs one of them."""
 
 from __future__ import annotations

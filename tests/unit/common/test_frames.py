@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Requests and frames of the local socket: read as they were written, or refused."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Lines of logs: written, read again, and harmless whatever is in them."""
 
 from __future__ import annotations

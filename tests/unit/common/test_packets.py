@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Packets between a command in a node and its client."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that grow, are truncated and are begun anew while they are read."""
 
 from __future__ import annotations

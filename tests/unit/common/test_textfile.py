@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files as editors save them are read alike."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What arrives is read into declared types or refused, whatever it is."""
 
 from __future__ import annotations

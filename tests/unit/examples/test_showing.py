@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How an example ends when something is not so, or is interrupted."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who may mount and who dies in a split, whatever the network, the nodes and the reports do."""
 
 from __future__ import annotations

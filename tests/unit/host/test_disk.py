@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Copies of disks: everything of them, their holes too, or nothing."""
 
 from __future__ import annotations

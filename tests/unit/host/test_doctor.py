@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this machine lacks: each requirement once, with a remedy where it is not met."""
 
 from __future__ import annotations

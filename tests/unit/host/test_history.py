@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The logs of a cluster: kept from what nodes say, and read as one."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a crash left goes; what somebody uses, or what is not ours, stays."""
 
 from __future__ import annotations

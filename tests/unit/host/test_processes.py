@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What nodes tell of their processes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ports that lead to the cluster's address: real passt processes, with the test as the director."""
 
 from __future__ import annotations

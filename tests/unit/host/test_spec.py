@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Clusters' numbers, folders and kept wishes."""
 
 from __future__ import annotations

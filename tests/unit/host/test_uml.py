@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A virtual node's command line, and what its kernel notifies."""
 
 from __future__ import annotations

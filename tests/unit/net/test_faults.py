@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Faults: what people type, what goes over sockets, what people read."""
 
 from __future__ import annotations

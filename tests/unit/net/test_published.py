@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ports of the host that lead into a cluster, as a person types them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The switch: a real process and real socket pairs."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The uplink: real passt processes, with the test as the node."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's address: what the kernel says of sockets, and what its balancer is told."""
 
 from __future__ import annotations

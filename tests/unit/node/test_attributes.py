@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Limits and scheduling: who may change those of whom, and what another node may ask."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The socket on which CRIU's plugin waits for a word."""
 
 from __future__ import annotations

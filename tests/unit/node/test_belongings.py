@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that a process has, by the names that they have now."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """By how much a clock is corrected."""
 
 from __future__ import annotations

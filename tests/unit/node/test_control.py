@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/proc/PID/goto and cantmove: the places, and writes that are interrupted and begin again."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/etc/cvip.conf: what is right in it counts, whatever else is there."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Descriptors of a process: which can be looked at without waiting, and what they are."""
 
 from __future__ import annotations

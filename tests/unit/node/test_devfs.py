@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What is shown of a node's /dev, and the numbers that the kernel knows it by."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How processes end, as others than their parents see it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where the pipes of FIFOs are: what all nodes agree on, and what one knows of its own."""
 
 from __future__ import annotations

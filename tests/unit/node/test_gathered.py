@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What many nodes write, made fit to read."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who knows the latest of what a dead node had."""
 
 from __future__ import annotations

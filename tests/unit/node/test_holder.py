@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What becomes of a process that CRIU has held, and waiting for it."""
 
 from __future__ import annotations

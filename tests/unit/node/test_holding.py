@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Of who is held its parent does not hear."""
 
 from __future__ import annotations

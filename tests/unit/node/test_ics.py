@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Internode communication: calls do what they should, and what is wrong harms nothing."""
 
 from __future__ import annotations

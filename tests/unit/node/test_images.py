@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Images of CRIU's: what is not changed stays as it is, and what is none is refused."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """inittab.ssi: what is a line, and what is none."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where System V IPC objects are, as all members know it."""
 
 from __future__ import annotations

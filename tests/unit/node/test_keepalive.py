@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which program runs where, after which death, and what is read and kept of it."""
 
 from __future__ import annotations

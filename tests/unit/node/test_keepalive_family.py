@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The mark by which keepalive knows what a program has started."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The launcher: what it starts, what it keeps, and what does not harm it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Lines over a socket, with TLS and without: all come, in order, whoever reads slowly."""
 
 from __future__ import annotations

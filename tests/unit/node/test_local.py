@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The local socket: who asks gets his answer, and whatever he sends does no harm."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """In which order the processes of a group or a session move."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """migrate: what it asks for, and what it says of who stays."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files without the name by which they were opened are found again, and not copied."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What keeps a process from moving, looked for in real processes."""
 
 from __future__ import annotations

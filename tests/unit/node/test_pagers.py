@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which processes do not wait for their memory, and what follows them."""
 
 from __future__ import annotations

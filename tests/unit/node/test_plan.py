@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which entries run where, in which order, and once."""
 
 from __future__ import annotations

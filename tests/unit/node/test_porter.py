@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the daemon and its porter say to each other."""
 
 from __future__ import annotations

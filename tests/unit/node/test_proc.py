@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The clusterwide /proc: the wire to the kernel, places, rows, sums, and what a node tells."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The C side of the local socket, and ssi.api: against a real server."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where POSIX message queues are: what all nodes agree on."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files of /proc that are read piece by piece."""
 
 from __future__ import annotations

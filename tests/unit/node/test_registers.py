@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Registers: small values, the same on every member."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Replicated state under joins, losses, restarts of daemons and messages in any order."""
 
 from __future__ import annotations

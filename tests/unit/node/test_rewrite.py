@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Images are made fit for another node."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files of processes that were saved: only what was signed, and is whole, is believed."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the kernel command line tells a node."""
 
 from __future__ import annotations

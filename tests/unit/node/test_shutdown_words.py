@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What `shutdown` understands, and what it tells everybody when."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A daemon that stands still says where."""
 
 from __future__ import annotations

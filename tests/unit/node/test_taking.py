@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The heir of dead nodes makes anew what they had, and says so to all."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Events follow from the operations on the replicated state."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Pages and images come over a connection as they were sent; what is wrong is refused."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What CRIU would lose, or say in words of its own, is told before."""
 
 from __future__ import annotations

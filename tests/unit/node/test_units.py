@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Scripts for services whose packages bring only a unit."""
 
 from __future__ import annotations

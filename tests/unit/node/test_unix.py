@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the daemons tell each other of Unix sockets, and the kernel tells them."""
 
 from __future__ import annotations

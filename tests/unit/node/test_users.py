@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which nodes use a ghost's descriptors."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The view: what operations make of the nodes' states."""
 
 from __future__ import annotations

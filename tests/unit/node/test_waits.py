@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process that is moved waits for as long as it would have waited."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Debian's packages by an apt configuration of our own; the host's is read and left as it is."""
 
 from __future__ import annotations

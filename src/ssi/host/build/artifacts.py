@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """All that can be built: the kernel, the ramdisk and the root, and what each is made from."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Runs the tools a build needs: no shell, no survivors, errors that name what to install."""
 
 from __future__ import annotations

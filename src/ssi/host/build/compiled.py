@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What of the root is compiled here: the commands, which are one program, and libssi."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Writes cpio archives in the format newc, which the kernel unpacks into RAM at its start."""
 
 from __future__ import annotations

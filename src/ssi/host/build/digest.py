@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Digests of what artifacts are made from."""
 
 from __future__ import annotations

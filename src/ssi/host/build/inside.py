@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Runs a program in a userland that is unpacked for it, as its own Python and loader have to."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Fills a root's disk, or renews our own files in it: a UML kernel, alone, unpacks tars there.
 
 So uids, devices and capabilities come out right without anybody being root on the host.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The kernel's configuration: fragments that say what is wanted, and whether it came true."""
 
 from __future__ import annotations

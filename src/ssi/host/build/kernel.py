@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The node's kernel: User-Mode Linux, configured by our fragments, from patched sources."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a person may wish of a build, and what a build tells him on its way."""
 
 from __future__ import annotations

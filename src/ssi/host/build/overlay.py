@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Our own files in the root: the recipe's tree, commands and libraries, and our Python."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """An artifact: a file, what it is made from, and how. It is made again when any input differs."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The ramdisk: what a node runs from RAM, picked from the files of this system and our own.
 
 This system is the nodes' userland: there cluster_mkinitrd runs this, also for `ssi build`.

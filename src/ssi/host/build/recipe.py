@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A recipe: a folder that says how a distribution becomes the nodes' userland."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The shared root: a disk image with the userland and our own files on GFS2."""
 
 from __future__ import annotations

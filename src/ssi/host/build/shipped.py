@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Artifacts that a wheel or a Debian package brings along, so that its user needs no compiler."""
 
 from __future__ import annotations

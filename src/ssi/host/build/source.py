@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The kernel's sources: chosen, fetched, unpacked and patched, each step kept once it is done."""
 
 from __future__ import annotations

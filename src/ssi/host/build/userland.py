@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The userland: a distribution's files in one tar, made without being root."""
 
 from __future__ import annotations

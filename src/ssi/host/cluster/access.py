@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The access of monitors that run on the host: all requests go to the supervisor."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who may mount, whose vote counts, and who dies in a split: the host decides, and this is how.
 
 corosync suspects, a kill confirms. The host runs every node, so it alone knows who lives, and no

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This terminal attached to a node's console."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Requests to a cluster's supervisor.
 
 asyncio is loaded when it is needed: it takes as long as all else of `ssi exec`, which needs it not.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The supervisor's socket: one request a connection, its events, its answer."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files between this host and the root that the nodes share."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The answers to nodes that ask for another one's death: judged, done, and only then confirmed."""
 
 from __future__ import annotations

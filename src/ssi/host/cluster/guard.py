@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The process of a running cluster: a guard around its supervisor.
 
     python -m ssi.host.cluster.guard CLUSTER LOCK_FD READY_FD ROOT_FD

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What happened in a cluster: the logs of its nodes and of its supervisor as one, in order."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's key: who has it may talk with the nodes' daemons. It is on no command line."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Starting a cluster: check what was asked for, give it a root of its own, run its supervisor."""
 
 from __future__ import annotations

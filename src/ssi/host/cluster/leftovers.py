@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What is left of clusters that nobody runs any more, and how it is removed.
 
 A supervisor cleans up after its nodes, and a guard after its supervisor. This is for what remains

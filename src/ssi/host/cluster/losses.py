@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes that were lost without anybody having asked for it: which, when and why."""
 
 from __future__ import annotations

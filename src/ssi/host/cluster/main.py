@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The supervisor's process: set up, serve, end."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the supervisor knows of one node while it lives."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The nodes' logs on the host: what each says is kept, also when it has died."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes of nodes whose supervisor and guard were both killed: found for certain, and ended."""
 
 from __future__ import annotations

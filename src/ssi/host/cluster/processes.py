@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The processes of all nodes, as each node's daemon tells them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """On which processor of the host each node runs.
 
 The kernel of a node and the programs on it are processes of the host that take turns at each

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The host's side of the cluster's addresses: ways out, and the ports that lead there."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Between a person's terminal and a node: commands (`ssi exec`) and consoles (`ssi console`).
 
 Bytes only pass through. How many may be under way is between the node and the client

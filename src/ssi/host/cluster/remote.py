@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A command that runs in a node: this terminal's end of it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Whether the host has room for what nodes write: their disks are files that take it as they grow.
 
 A node that finds none waits (image/kernel/patches/uml-disk-room.patch), and people must hear why.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The run-time folder of a cluster: its sockets, and what names its processes."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A command that runs in a node for a program of the host that has an event loop."""
 
 from __future__ import annotations

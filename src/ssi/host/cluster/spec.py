@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a cluster was started with, and where its things are."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The host's end of the serial line that carries the streams of a node's commands."""
 
 from __future__ import annotations

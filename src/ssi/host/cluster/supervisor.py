@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The supervisor of one cluster: it runs the nodes, confirms deaths and says who may mount."""
 
 from __future__ import annotations

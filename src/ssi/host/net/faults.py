@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Faults of the virtual network: who is cut off from whom, what is dropped, what is late."""
 
 from __future__ import annotations

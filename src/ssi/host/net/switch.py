@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's Ethernet switch: native/switch.c as a process, and the talk with it."""
 
 from __future__ import annotations

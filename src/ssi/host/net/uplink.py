@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A way out to the host's network: one passt process, plugged into the switch."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The command line of a virtual node: a pure function of its wishes."""
 
 from __future__ import annotations

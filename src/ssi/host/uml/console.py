@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A node's console: everything it says is logged; people attach to it and leave again."""
 
 from __future__ import annotations

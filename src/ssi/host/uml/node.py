@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One virtual node: kernel, console, serial lines, network port and notifications as one thing."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a UML kernel itself tells the host: that it panics, or hangs."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One UML kernel and all processes that belong to it: a process group of their own."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Reads /etc/cvip.conf of the shared root, in which OpenSSI's administrators list addresses."""
 
 from __future__ import annotations

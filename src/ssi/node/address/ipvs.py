@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The kernel's balancer (IPVS), told by netlink: which ports of the address lead to which nodes."""
 
 from __future__ import annotations

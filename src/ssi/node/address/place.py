@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where the cluster's addresses are: on the director's interface, on a dummy of each other node.
 
 So each node takes what the director passes on to it, and one alone answers for the addresses.

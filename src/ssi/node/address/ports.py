@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The ports and connections that programs of this node have at the cluster's addresses."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """An address of the cluster on this node: whether it receives for it, and where ports lead."""
 
 from __future__ import annotations

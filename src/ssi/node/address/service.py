@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's part in the cluster's addresses: it tells where its programs listen, and balances.
 
 The init node is the director. All nodes have the same table, and the next director asks all which

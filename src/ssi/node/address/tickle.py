@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A tickle is a TCP segment that makes a client send: a client that only waits hears no reset.
 
 The director does not know the sequence numbers that a reset needs. The client answers a segment

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The applets of libssi and ssi.api: lines of a key, a space and a value.
 
 docs/protocol.md names every key. A record ends with an empty line.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The words of a command, parsed for a caller elsewhere: argparse that neither prints nor exits."""
 
 from __future__ import annotations

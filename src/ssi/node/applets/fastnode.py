@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """fastnode: which node has the least to do."""
 
 from __future__ import annotations

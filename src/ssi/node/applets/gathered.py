@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What many nodes write, for one reader: folded, line by line, or as JSON."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """shutdown, poweroff, halt, reboot, telinit, runlevel: what a person tells the cluster's init."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """loadlevel, loads: whether work spreads over the nodes, how much each has, and why."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """migrate: move processes to another node, pin them, or say what keeps them."""
 
 from __future__ import annotations

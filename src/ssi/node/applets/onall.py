@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """onall: runs a command on all nodes that are up, as the caller."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """onnode, fast: run a command on another node, as if it ran here."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """where_pid: on which node a process runs; api-processes: which are on this one."""
 
 from __future__ import annotations

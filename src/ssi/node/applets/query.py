@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """cluster, clustername, clusternode_num, clusternode_avail, clusternode_getstate."""
 
 from __future__ import annotations

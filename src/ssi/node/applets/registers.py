@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """clreg: the cluster's registers, small values that all nodes know alike.
 
 What it has changed is known to every living node when it returns, and is while one of them lives.

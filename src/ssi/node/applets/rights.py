@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Rights: what only root may ask an applet for."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """checkpoint and restart: a process into a file, and back.
 
 The file is the caller's own: his command opens it (native/checkpoint.c, native/restart.c), as we

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """servicenodes: where a service runs, for its script (usr/lib/ssi/initscript in the root)."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """spawndaemon and keepalive: which programs are kept running, where, and how that goes."""
 
 from __future__ import annotations

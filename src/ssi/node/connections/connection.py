@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One end of a connection, as a process has it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Connections that move with their process: their other ends notice no more than a pause.
 
 From when the process stands still its node keeps the packets that come to it. Where it is restored

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A device that keeps packets until they are let go: then they come in again, and go their way."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ways of connections that have ended, or whose other node has: they are forgotten.
 
 A connection that has moved goes on by its home: that leads what comes to the connection's node, and

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a process has of TCP and UDP when it moves, written down for the next daemon."""
 
 from __future__ import annotations

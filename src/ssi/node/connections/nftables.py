@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What of nftables' language this daemon speaks: a table, its maps and rules."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What becomes of the packets of single connections: they are kept, led to another node, or lost.
 
 The kernel looks them up in a table of nftables, which marks them; the mark is their way

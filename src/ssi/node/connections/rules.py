@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The rules by which the kernel marks the packets of single connections, for IPv4 and IPv6."""
 
 from __future__ import annotations

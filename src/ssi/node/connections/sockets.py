@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The TCP and UDP sockets of this node, as the kernel tells of them."""
 
 from __future__ import annotations

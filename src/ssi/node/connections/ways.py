@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where marked packets go: the kernel finds their way by the mark alone."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Devices of other nodes that processes here have open: the porter of their node has them."""
 
 from __future__ import annotations

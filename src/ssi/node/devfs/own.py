@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What there is in /dev of this node's userland, for the others to show."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Places in /devfs: their numbers, and what is there."""
 
 from __future__ import annotations

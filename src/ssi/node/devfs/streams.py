@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Streams of other nodes: pipes and terminals that were passed on here by SCM_RIGHTS.
 
 Each has a name in /devfs that no listing shows, which the opener (native/porter/unixfiles.c) makes;

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What is in /devfs: a folder for each node that is up, with its devices in it.
 
 Beside these, where no listing shows it, a folder for each node that is /dev for those of its

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ends of this node's processes whose pipes are on others: what is done to them is done there."""
 
 from __future__ import annotations

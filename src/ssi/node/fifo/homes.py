@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """In which node's kernel the pipe of each FIFO is: in that of the first node where it was opened.
 
 That node's own processes use the pipe as they would without a cluster, and nobody sees them do it.

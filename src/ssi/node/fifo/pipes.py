@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Pipes of this node that others use: their ends, which the porter has."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """FIFOs of the shared root, as this node takes part in them."""
 
 from __future__ import annotations

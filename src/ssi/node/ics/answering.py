@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The calls that another node makes over one connection: a task with a handler for each."""
 
 from __future__ import annotations

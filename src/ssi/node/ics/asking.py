@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The calls that we make over one connection."""
 
 from __future__ import annotations

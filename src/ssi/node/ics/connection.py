@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One TCP connection between two daemons: options, hello, messages, end."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where other daemons' connections come in: who is no daemon of the cluster gets no further."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The first message each way: who is there, of which cluster, in which life."""
 
 from __future__ import annotations

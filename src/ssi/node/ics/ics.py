@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Internode communication: what this daemon serves to the others, and how it asks them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who may talk: the living nodes of the view, each in its present life."""
 
 from __future__ import annotations

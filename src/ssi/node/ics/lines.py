@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Lines over a socket, with TLS or without, from the kernel straight to whoever takes them.
 
 asyncio's streams and its TLS take a millisecond for each line in a virtual node, most of it in

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Calls of a daemon to itself: the same messages without a connection."""
 
 from __future__ import annotations

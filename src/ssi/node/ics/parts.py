@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One direction of a call that goes on: parts in order, no more under way than there is credit."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where the daemons listen, and from where they come."""
 
 from __future__ import annotations

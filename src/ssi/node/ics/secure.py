@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who has the cluster's key may talk: TLS 1.3 with it as pre-shared secret, no certificates."""
 
 from __future__ import annotations

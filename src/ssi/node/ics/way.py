@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The way to one other node: a connection that is opened when somebody has a call to make."""
 
 from __future__ import annotations

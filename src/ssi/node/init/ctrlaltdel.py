@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ctrl-Alt-Del: busybox's init, PID 1, tells this daemon by SIGINT, as the kernel tells it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How the cluster goes down: warnings, services, every node's leave; each step on all members.
 
 The init node takes each step by an operation on the replicated state; whichever is init node when

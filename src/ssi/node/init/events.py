@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """rc.nodeup and rc.nodedown: run by the init node for each node that has come or is lost.
 
 One after the other, in the order of the view's transitions. The init node says that one has run to

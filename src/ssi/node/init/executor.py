@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Runs what this node is to run of inittab.ssi, and ends what it is not."""
 
 from __future__ import annotations

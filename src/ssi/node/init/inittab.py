@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Reads /etc/inittab.ssi of the shared root."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Finds the services that packages have installed: the links that update-rc.d has made."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What init runs: the launcher's jobs, which the next daemon finds, on the node's console."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which of the cluster's entries a node runs now, from the replicated state alone."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Starts and ends the distribution's services on this node, by their scripts in /etc/init.d.
 
 One script runs at a time, in order. A node holds a service, in the replicated state, from before

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Sees to it that a service whose package brings only a unit of systemd has a script, and links."""
 
 from __future__ import annotations

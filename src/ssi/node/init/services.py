@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this node does for the cluster's init, once it is up."""
 
 from __future__ import annotations

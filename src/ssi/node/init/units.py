@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Makes a script for /etc/init.d of a unit of systemd, for packages that bring no script.
 
 It does what such units mostly say: user, environment, folders, commands before and after. What a

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System calls of System V IPC that are more than something done to an object.
 
 This daemon judges them; the rest the porter has done where the object is.

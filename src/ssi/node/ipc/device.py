@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Segments of System V shared memory that several nodes have, as this node's kernel has them.
 
 By /dev/segments of image/kernel/patches/shm-in-files.patch: each is of a file of the root.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The calls that go through all objects by an index: MSG_INFO, MSG_STAT and their like.
 
 An index is a place among the objects of all nodes, ordered by identifier, as they were when the

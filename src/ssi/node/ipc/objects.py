@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's objects, in so far as this daemon decides what becomes of them."""
 
 from __future__ import annotations

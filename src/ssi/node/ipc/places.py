@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where objects of System V IPC are, and this node's own range of identifiers."""
 
 from __future__ import annotations

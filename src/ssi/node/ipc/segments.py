@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Segments of System V shared memory: memory of one node, until another one attaches it.
 
 Then its home puts it into a file of the root, and each node that attaches it has a segment of its

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """System V IPC, as this node takes part in it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes of this node that use SEM_UNDO on others, which hear when one ends.
 
 The porter makes a file for each, where the next daemon finds those that this one has watched.

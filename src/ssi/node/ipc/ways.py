@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Has the porter know where objects are: it does to them there what this node's processes want."""
 
 from __future__ import annotations

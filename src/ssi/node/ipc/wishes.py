@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this daemon wants done to objects, as the porter has it (native/porter/ipc.c)."""
 
 from __future__ import annotations

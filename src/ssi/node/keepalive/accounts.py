@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Users and groups of the root: this daemon's own C library knows the ramdisk's."""
 
 from __future__ import annotations

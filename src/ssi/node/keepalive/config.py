@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The files by which an administrator registers a program, or a group of them.
 
 Lines are ``key = value``; what begins with # is a comment. A program's file has ``path``, a

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Gives registered programs to nodes, while this is the init node."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The processes that a program has started: known by a mark that all of them inherit.
 
 A program that makes a daemon of itself ends at once, and one of these is what runs from then on.

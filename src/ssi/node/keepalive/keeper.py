@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """This node's part in keepalive: it runs the programs whose slots the replicated state gives it."""
 
 from __future__ import annotations

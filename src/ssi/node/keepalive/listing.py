@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Keepalive's state for people and for programs."""
 
 from __future__ import annotations

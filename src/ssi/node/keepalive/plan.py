@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What the init node does next for registered programs, from the replicated state alone."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What is registered, as a file of the root: the next life of the cluster begins with it.
 
 Only the init node writes it, each time that something is registered or is not any more.

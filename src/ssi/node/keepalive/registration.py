@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """From the words and the files of `spawndaemon -r` to programs and their slots."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Changes what is registered, for the commands: what is done is known everywhere, and on disk."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One run of a registered program on this node, from its start to its end.
 
 The launcher has its process, and tells the next daemon of it: what runs is followed again, and

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Keepalive's tasks on this node, once it is up."""
 
 from __future__ import annotations

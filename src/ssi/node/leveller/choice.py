@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which process moves where, and where a new one begins: pure functions over numbers.
 
 bench/levelling.py simulates whole clusters by this very code. docs/decisions/levelling.md has the

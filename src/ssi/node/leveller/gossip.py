@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What each node knows of the others' loads, and how old that is: the nodes tell each other."""
 
 from __future__ import annotations

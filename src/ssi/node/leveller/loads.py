@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The loads of all nodes as they are known here: measured, heard, and expected."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this node has to do, and which of its processes do it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where a program begins that somebody below bash-ll executes (native/levelled.c).
 
 A file in the userland says when another node would serve a new process better, and which programs

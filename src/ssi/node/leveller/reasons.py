@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Why a process was moved, or was not, in a sentence for its user."""
 
 from __future__ import annotations

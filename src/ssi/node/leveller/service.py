@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The leveller of this node: it looks once a second, and has processes moved."""
 
 from __future__ import annotations

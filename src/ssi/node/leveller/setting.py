@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Whether the leveller works, where, and for whom: registers, and a file for later lives."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Whose processes are levelled: registered programs, what they start, and what is below bash-ll."""
 
 from __future__ import annotations

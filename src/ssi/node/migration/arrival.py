@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One process on its way here: what this daemon knows of it, and what the next one must know."""
 
 from __future__ import annotations

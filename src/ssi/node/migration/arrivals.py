@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that come here: restored, held until they are told to go on, and then bodies."""
 
 from __future__ import annotations

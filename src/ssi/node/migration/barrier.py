@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The socket on which CRIU's plugin waits for our word (native/criu/plugin.c).
 
 It asks again what a daemon before this one has not answered, so each question may come twice.

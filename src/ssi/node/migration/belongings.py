@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The files that a process has open, mapped or runs from, told apart by more than their names.
 
 A process that was saved gets them back by their names, from CRIU, which is root: whoever owns a

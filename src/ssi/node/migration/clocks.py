@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The clocks of a process that moves: they go on, whatever those of its nodes show.
 
 CRIU restores a process in a time namespace of its own, and notes the clocks of the dumping node:

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How far a process is on its way: one stage behind the other."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """CRIU, as it is called here."""
 
 from __future__ import annotations

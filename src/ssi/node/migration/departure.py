@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One process that leaves this node."""
 
 from __future__ import annotations

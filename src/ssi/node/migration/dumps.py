@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that CRIU writes down, and holds until it is told what becomes of them."""
 
 from __future__ import annotations

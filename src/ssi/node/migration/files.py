@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What becomes of the descriptors of a process that leaves.
 
 Some stay, with what the process leaves: its ghost at home, a remnant on another node. It uses them

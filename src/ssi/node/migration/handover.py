@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process that leaves, from when it is held here until it goes on there.
 
 There is one moment that counts: it is restored and held on its new node, and here is written down

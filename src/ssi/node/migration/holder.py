@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The CRIU that holds a process, which may be killed as anything else may."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Holding processes, so that their parent does not hear that they stop or end.
 
 What CRIU makes of a task does not stand a SIGCHLD (criu/pie/restorer.c: sigchld_handler). To hold

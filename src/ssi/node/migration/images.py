@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """CRIU's images: files of protobuf messages, changed without knowing most of what is there.
 
 A message is a list of numbered fields; what we do not know is kept as it is. The numbers that we do

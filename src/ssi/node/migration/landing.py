@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The connection of a move, beside those of ICS: only bytes, which CRIU itself may send.
 
 Who is to receive listens for this one connection, which comes from the other daemon's reserved

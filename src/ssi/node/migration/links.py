@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that have lost the name by which they were opened, and have another one."""
 
 from __future__ import annotations

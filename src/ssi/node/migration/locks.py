@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Locks of files: which a process holds, and who waits for them.
 
 Where a process comes to, its locks are asked for before it lets go of them where it was: its own

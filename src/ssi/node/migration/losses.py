@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a process would lose in a file, besides what keeps it from moving: then it is not saved."""
 
 from __future__ import annotations

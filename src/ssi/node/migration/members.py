@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who is in a process group or a session, on all nodes, and in which order they move."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What keeps a process of this node from moving, in words for its user.
 
 All of it is found by looking, before anything is frozen. What CRIU alone can tell it still tells

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Pagers: what brings the memory of processes that go on here before all of it has come.
 
 native/criu/pager.c is one. It outlives this daemon.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The memory of a process on its way: as CRIU sends it to its page server, straight into images.
 
 CRIU's own server would be another process to start in the time in which nothing runs.

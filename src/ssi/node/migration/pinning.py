@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """`migrate --pin` and `--unpin`: a running process of any node stays there, or may move again."""
 
 from __future__ import annotations

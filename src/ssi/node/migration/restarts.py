@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that were saved and go on: restored as a child of `restart`, with its terminal.
 
 `restart` makes a child with the process's PID, which becomes CRIU, which becomes the process.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The images of one process, made fit for another node.
 
 The numbers are of CRIU's images/*.proto.

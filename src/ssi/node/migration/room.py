@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Room for a process that comes: its images, and the memory that is made of them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The file of a process that was saved: two lines that say what it is, one that signs them, images.
 
     SSI checkpoint 1

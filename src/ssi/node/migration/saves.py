@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that are saved: copied while they are held, and then going on as before.
 
 The node of the process dumps it, as for a move; the images come to the node of who asked, and from

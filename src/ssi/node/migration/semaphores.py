@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Semaphores that the kernel gives back when a process ends (SEM_UNDO): that stays with it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a process's sockets are connected to, as far as that keeps it where it is."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where something stands for a process that comes: it becomes the process, or stays what it is.
 
 That is its ghost at home, a remnant, a placeholder or a stand-in.

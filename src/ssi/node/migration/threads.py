@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What keeps a process from moving because of its threads: CRIU would only say so after a while."""
 
 from __future__ import annotations

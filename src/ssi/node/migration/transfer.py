@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a move sends: pages as CRIU has them, then the other images."""
 
 from __future__ import annotations

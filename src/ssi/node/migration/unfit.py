@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What keeps a process because CRIU would lose it, or would fail over it in words of its own."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Calls in which a process waits while it is moved: when each is to end (native/criu/waits.h)."""
 
 from __future__ import annotations

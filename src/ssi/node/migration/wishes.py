@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a node says of a process that it sends, besides the images."""
 
 from __future__ import annotations

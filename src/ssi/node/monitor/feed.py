@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The feed: the events and samples that ssid writes to a monitor, an object of JSON a line.
 
 Any node serves the feed of the whole cluster. No node takes samples while no monitor reads.

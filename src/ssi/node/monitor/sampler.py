@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The sampler reads the figures of this node and its processes from the kernel's /proc."""
 
 from __future__ import annotations

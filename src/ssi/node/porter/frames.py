@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this daemon and its porter say to each other. native/porter/frame.h is the same in C."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Objects of a node that has died: its heir makes them anew, as they were last seen.
 
 The node that used one last has it as it was then. What only the dead node used is gone with it.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where objects of one kind are, as this node knows it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What this node's processes have open on other nodes, as the next daemon is to know it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The porter of this node, as its daemon orders it about (native/porter/porter.c).
 
 It outlives this daemon, as what it has must. What it was told it is told again when it was killed.

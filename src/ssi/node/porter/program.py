@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The connection with the porter's program, which outlives this daemon, as what it has must."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Objects of other nodes as they were last seen here, to be made anew when their node is dead.
 
 The porter keeps them in RAM, in a file each: who comes after one that was killed has them, too.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a node had that has died: the lowest member is its heir, and makes all of it anew."""
 
 from __future__ import annotations

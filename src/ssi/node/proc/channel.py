@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The FUSE descriptor: requests are taken from it, each answered by a task of its own.
 
 The launcher keeps the descriptor. Requests that come while this daemon is restarted wait for the

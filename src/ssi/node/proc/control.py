@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files of /proc that do something: goto moves a process, cantmove says what keeps it.
 
 They are in a folder that no listing shows, and /proc/PID has symlinks to them: for processes of

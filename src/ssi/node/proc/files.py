@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that are read on demand: the process's node gives them, by the caller's right."""
 
 from __future__ import annotations

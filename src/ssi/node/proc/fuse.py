@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The FUSE protocol as far as /proc needs it: linux/fuse.h in Python.
 
 Pure: bytes in, values out, and the other way round. Numbers are of this machine's byte order.

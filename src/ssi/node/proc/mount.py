@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Mounts in the userland, each with the kernel's own behind it: /proc, /devfs, /dev/mqueue."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The processes that run on this node, as they are told to the others: what has changed since."""
 
 from __future__ import annotations

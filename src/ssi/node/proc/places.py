@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where in /proc something is, as a number that the kernel keeps and any daemon understands.
 
 The number holds all there is to know, so that a daemon that was started again needs no memory.

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Files that are read piece by piece: each reader finds all pieces of one moment.
 
 The kernel opens no file here, it only reads: so a reader is known by its thread and the file.

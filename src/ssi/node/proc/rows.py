@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a node tells of one of its processes, and the files that are made of it."""
 
 from __future__ import annotations

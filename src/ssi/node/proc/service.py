@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The clusterwide /proc of this node, put together."""
 
 from __future__ import annotations

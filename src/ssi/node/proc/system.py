@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """loadavg, stat, meminfo and cpuinfo of the whole cluster."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/proc/sysvipc of the whole cluster: the objects of all nodes, one behind the other."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The processes of the other nodes, as these have told of them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What is in /proc, and who sees what: the kernel's own, and the processes of other nodes."""
 
 from __future__ import annotations

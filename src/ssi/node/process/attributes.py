@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a process is allowed and where it runs: limits, scheduling, processors.
 
 A call on a process of another node is made there, by its daemon, with the caller's bytes; what the

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Births of bodies: a ghost has its command started here, as if it ran at home."""
 
 from __future__ import annotations

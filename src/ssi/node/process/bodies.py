@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Bodies: processes that run here for ghosts of other nodes.
 
 A body is born below a stand-in of its parent, with the PID of its ghost. It outlives this daemon:

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One body: a process that runs here for a ghost of another node, as this daemon knows it."""
 
 from __future__ import annotations

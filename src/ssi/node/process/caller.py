@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who makes a system call: what the kernel would go by."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A process's open descriptors: what they are here, and how another node has the same.
 
 The other node opens folders and files of the root anew, and shares the positions of the files with

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/dev/ssi: the remote device. A descriptor of it stands for one of a ghost on another node.
 
 The raw protocol of CUSE, a character device in user space: linux/fuse.h. The porter takes the

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """How processes end that are not ours to wait for."""
 
 from __future__ import annotations

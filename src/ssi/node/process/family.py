@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Parents and children on different nodes, when a parent has moved.
 
 Its children stay where they are, below what it leaves there: its ghost, and on other nodes than its

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """flock() of open files that processes of several nodes have together.
 
 Such a lock belongs to the open file, and lasts until all have closed it. So the ghost locks its

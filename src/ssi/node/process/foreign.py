@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Calls that name a process of another node: the node where it is answers them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """One ghost: what this daemon knows of it, and the process that it is (native/onnode.c)."""
 
 from __future__ import annotations

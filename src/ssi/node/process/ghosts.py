@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Ghosts: processes of this node whose bodies run on others (native/onnode.c).
 
 A ghost does what its body wants done with descriptors of this node, tells what signals it gets, and

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Process groups of this node, and what their terminal being in other hands means to them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The filter's listener: system calls that the kernel holds until we say what becomes of them.
 
 Which they are is in native/filter.h. The launcher keeps the descriptor. The porter takes the calls,

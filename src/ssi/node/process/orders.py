@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a ghost is ordered, and what it reports. native/ghost.h is the same in C."""
 
 from __future__ import annotations

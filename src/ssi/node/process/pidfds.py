@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Descriptors of processes on other nodes: here they are of the remote device.
 
 Each is readable once its process has ended, and a signal sent by it goes to the process. The handle

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Where a process is: its PID says from where it comes, and here is known who is elsewhere."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Positions of open files of the root, which processes of several nodes share.
 
 read() and write() go on from the position of the open file, which a parent and its child share. Two

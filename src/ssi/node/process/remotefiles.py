@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What is done to descriptors that lead to ghosts, and is not the porter's affair alone.
 
 A body that is a shell gives its terminal to groups of this node, which the terminal's own node does

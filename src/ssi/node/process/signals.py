@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Signals: done on the node where the process is, by the kernel's rule for who may send them."""
 
 from __future__ import annotations

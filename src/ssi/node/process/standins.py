@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Stand-ins: processes here that have the PIDs of parents and leaders that are on other nodes.
 
 Below them bodies are born, so that getppid(), getsid() and getpgid() are the kernel's own answers.

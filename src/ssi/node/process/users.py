@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which nodes use the descriptors of a ghost: that of its body, and those that the body has left.
 
 Where a body was, its children may still have descriptors that lead to the ghost. So each is only

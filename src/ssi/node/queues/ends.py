@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Descriptors of this node's processes whose queues are on others.
 
 The porter has done there what is done to them. This daemon opens and removes them, follows those

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """On which node the queue of each name is: on that where it was made."""
 
 from __future__ import annotations

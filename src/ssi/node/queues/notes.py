@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Who is to be notified of a message in another node's queue, and how (mq_notify)."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Queues of this node that others use, in so far as this daemon decides what becomes of them.
 
 What one is now goes along with each answer to who has asked. What this node's own processes do

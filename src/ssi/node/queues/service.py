@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """POSIX message queues, as this node takes part in them."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/dev/mqueue: the queues of all nodes as files. This node's are the kernel's own."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Sockets of processes here whose other ends stayed where they were made.
 
 Over here such a socket is one of a real pair. The porter has its other one, and carries the bytes

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What goes along with a socket: who made it, which halves it has left, and bytes on their way.
 
 native/porter/relays.c has the file's layout, and native/messages.h how messages are among the

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's addresses that /etc/cvip.conf lists, besides those that the cluster began with."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The cluster's one init: its entries, runlevel, what has been run, and a shutdown under way."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """/etc/inittab.ssi: what the cluster's one init runs.
 
 The lines are inittab's, ``id:runlevels:action:process``. An action may say where, after an ``@``:

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What keepalive keeps running: registered programs, and what operations make of their slots."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """On which ports of the cluster's addresses programs listen, and on which nodes."""
 
 from __future__ import annotations

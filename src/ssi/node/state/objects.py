@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Objects that several nodes use: on which node each is, the same on every member.
 
 When a life of a node is over, an heir makes anew what it had (porter/taking.py); until then nobody

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """A program that is registered with keepalive: how it is run, and on which nodes."""
 
 from __future__ import annotations

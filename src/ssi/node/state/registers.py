@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Registers: small values with names, the same on every member (OpenSSI's clreg)."""
 
 from __future__ import annotations

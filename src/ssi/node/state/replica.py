@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """State that every member has: operations in one order, and a copy of it all for who joins.
 
 Pure: it is told what the group delivers and returns what is to be sent. All members get the same

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The distribution's services: which are installed, and on which node each of them runs.
 
 A line of inittab.ssi with the action ``service`` names some of them, or by ``*`` all that no other

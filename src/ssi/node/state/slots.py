@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The slots of keepalive: one for each instance of a registered program.
 
 A slot is held by the node that runs its program, from before the start until after the end. Each

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """All that members know alike, and the operations on it."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The timeline: the last events of the cluster, in one order on all members."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The view: the numbered membership that is the same on every member, and each node's state."""
 
 from __future__ import annotations

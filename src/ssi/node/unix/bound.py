@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which Unix sockets of this node are bound to files of the root, as the kernel tells."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Connections whose ends are on two nodes: the porter has them (native/porter/unix.c)."""
 
 from __future__ import annotations

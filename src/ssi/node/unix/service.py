@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Unix sockets that are bound on the shared root, for processes of all nodes.
 
 The kernel asks when it finds the file of one and nobody who has it bound. Who has it connects to it

@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The logs of all nodes; the channel is open while the tab is shown.
 
 import { byId, setText } from "./dom.js";

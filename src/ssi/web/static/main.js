@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The page: the channel of the picture, and the header. A hidden page costs the cluster nothing.
 
 import { byId, setAttribute, setText } from "./dom.js";

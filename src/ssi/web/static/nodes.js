@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The cards of the nodes: figures, processes, buttons, and the end of a drag.
 
 import { byId, fill, reconcile, setAttribute, setText } from "./dom.js";

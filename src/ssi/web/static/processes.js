@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The table of processes. The server sorts and filters.
 
 import { byId, fill, reconcile, setAttribute, setText } from "./dom.js";

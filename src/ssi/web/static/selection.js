@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The selected process, its buttons, and the start of a drag.
 
 import { byId, reconcile, setText } from "./dom.js";

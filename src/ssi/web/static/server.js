@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The page's side of channels (channel.py) and actions, and the secret that both need.
 
 import { byId, setText } from "./dom.js";

@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The picture as the server has told it, and the wishes of this page.
 
 export const picture = {

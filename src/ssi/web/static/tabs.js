@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // Tabs; the arrow keys, Home and End go from tab to tab.
 
 import { byId, clone } from "./dom.js";

@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // Shells and consoles, each with xterm.js in a tab.
 
 import { clone } from "./dom.js";

@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The timeline: a lane for each node with views, takeovers and moves, and the same as a list.
 
 import { byId, fill, reconcile, setText } from "./dom.js";

@@ -1,3 +1,4 @@
+// SPDX-License-Identifier: GPL-2.0-or-later
 // The panel of the guided tour; the server has the steps (monitor/tour.py).
 
 import { byId, setText } from "./dom.js";

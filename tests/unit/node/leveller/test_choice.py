@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Which process moves where, and where a new one begins."""
 
 from __future__ import annotations

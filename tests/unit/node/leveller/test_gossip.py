@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What nodes tell each other of their loads."""
 
 from __future__ import annotations

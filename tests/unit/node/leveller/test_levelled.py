@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """The library that is loaded below bash-ll: which programs begin by way of the daemon."""
 
 from __future__ import annotations

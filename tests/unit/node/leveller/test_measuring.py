@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """What a node has to do, looked at on this machine."""
 
 from __future__ import annotations

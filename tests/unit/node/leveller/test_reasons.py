@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Why a process was moved, or was not."""
 
 from __future__ import annotations

@@ -1,3 +1,4 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
 """Whether the leveller works, where, and for whom."""
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
 #!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0-or-later
 """dbdemo.py FILE: "processes" the records of a file, a line each, on whichever node it is told.
 
     1-9    move to that node, and go on with the next record
