@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import socket
 
+from ssi.node.address.ports import keep_ports
 from ssi.node.connections import sockets
 from ssi.node.connections.connection import Connection, find_node, is_within
 from ssi.node.state.listeners import Port, Protocol
@@ -51,3 +52,9 @@ def test_whose_address_it_is() -> None:
     assert find_node("10.0.0.1") is None
     assert is_within("192.168.50.200")
     assert not is_within("127.0.0.1")
+
+
+def test_ports_of_a_move_stay_as_they_were_told() -> None:
+    left, came, ended, new = (Port(Protocol.TCP, number) for number in range(1, 5))
+    before = {"": (left,), "::": (ended,)}
+    assert keep_ports({"": (came, new)}, before, {left, came}) == {"": (left, new)}

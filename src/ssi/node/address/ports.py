@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Set
 
 from ssi.common.addresses import pack
 from ssi.node.netlink import Netlink, read_attributes
@@ -47,6 +47,15 @@ def _find_place(bound: bytes, more: bytes, names: Mapping[bytes, str]) -> str | 
 def _merge(places: set[str]) -> list[str]:
     """Return those that are enough to say where somebody listens."""
     return [ALL] if ALL in places or places >= {ALL_IPV4, ALL_IPV6} else sorted(places)
+
+
+def keep_ports(now: Ports, before: Ports, kept: Set[Port]) -> Ports:
+    """Return the ports as they are `now`, but the `kept` ones as they were `before`."""
+    merged = {
+        place: {*now.get(place, ())} - kept | {*before.get(place, ())} & kept
+        for place in {*now, *before}
+    }
+    return {place: tuple(sorted(ports)) for place, ports in merged.items() if ports}
 
 
 class Sockets:

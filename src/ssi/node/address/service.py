@@ -20,9 +20,10 @@ from ssi.common.wire import Message
 from ssi.node.address.conf import follow_conf
 from ssi.node.address.ipvs import Ipvs
 from ssi.node.address.place import find_places, open_ways, prepare
-from ssi.node.address.ports import PORTS, Sockets
+from ssi.node.address.ports import PORTS, Sockets, keep_ports
 from ssi.node.address.served import Served
 from ssi.node.cluster import Cluster
+from ssi.node.connections import moving
 from ssi.node.connections.connection import Connection
 from ssi.node.connections.connections import Connections
 from ssi.node.hostline import HostLine
@@ -133,13 +134,26 @@ class ClusterAddress:
         while True:
             state = self._cluster.known
             with contextlib.suppress(OSError):  # it is asked again
-                ports = sockets.find_ports(self._served)
-                if state and state.listeners.ports_of(node, boot) != ports:
+                told = state.listeners.ports_of(node, boot) if state else {}
+                ports = keep_ports(sockets.find_ports(self._served), told, self._list_unsettled())
+                if state and told != ports:
                     self._cluster.propose("listeners", "listen", node=node, boot=boot, ports=ports)
             self._looks.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_S):
                     await self._looks.wait()
+
+    def _list_unsettled(self) -> set[Port]:
+        """Return the ports of moves whose change the director must not hear of yet.
+
+        A process that comes may still be refused. And between the source's word and the target's
+        word, the director would refuse the clients of a server that leaves.
+        """
+        alone = {self._cluster.node}
+        return {
+            port for its in moving.list_all() for port in its.ports
+            if its.source or self._find_listeners().get(port) == alone
+        }  # fmt: skip
 
     async def _follow(self) -> None:
         living = frozenset[int]()
@@ -153,6 +167,7 @@ class ClusterAddress:
                             await self._settle_stranded()
                     living = state.view.alive
                     self._balance(state)
+                    self._looks.set()  # a target may have told its ports
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
                 for served in self._served.values():

@@ -226,8 +226,8 @@ class Connections:
         """Return the other ends, and own ports, of connections on their way from these nodes."""
         return {
             pack(one.other) + struct.pack(">HH", one.other_port, one.own_port)
-            for move in moving.list_moves()
-            if (its := moving.find(move)) and its.source in sources
+            for its in moving.list_all()
+            if its.source in sources
             for one in its.connections
         }
 
@@ -240,12 +240,12 @@ class Connections:
         try:
             if not self._asking.is_alive(its.source):
                 await self._tell_homes(its, self._node)
-            if its.ports:
-                self.on_listening()
             self._open(its)
         finally:
             # The next daemon would take what is still written down for a move that has failed.
             await self._end(move)
+        if its.ports:
+            self.on_listening()
 
     @_surviving()
     async def refuse(self, move: str) -> None:

@@ -61,3 +61,8 @@ def list_moves() -> Iterator[str]:
     """Yield the moves that are written down."""
     if FOLDER.exists():
         yield from (path.name for path in FOLDER.iterdir() if path.name.isalnum())
+
+
+def list_all() -> Iterator[Moving]:
+    """Yield the sockets of each process that is under way."""
+    return filter(None, map(find, list_moves()))
