@@ -128,7 +128,8 @@ class Boot:
         await open_userland()
         await self._cluster.rise()
         self._tell("ready")
-        await self._add_swap()
+        # The caller starts the node's services, which the first command may need.
+        self._group.create_task(self._add_swap())
 
     async def _add_swap(self) -> None:
         has_one = len(Path("/proc/swaps").read_text().splitlines()) > 1
