@@ -14,8 +14,8 @@ STAMP := $(VENV)/.stamp-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.ve
 PACKAGES := src/ssi/host/packages.txt
 XTERM := src/ssi/web/static/xterm
 PYTEST := $(VENV)/bin/python -P -m pytest
-# Clusters wait more than they compute: two at once on two processors take little longer than one.
-WORKERS ?= 2
+# Clusters wait more than they compute: three at once keep two processors busy.
+WORKERS ?= 3
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
 # -P keeps the folder one happens to be in off the module path.
@@ -30,7 +30,7 @@ help:
 	@echo 'make check          linters and unit tests: seconds'
 	@echo 'make check-node     tests that boot one virtual node'
 	@echo 'make check-cluster  tests that boot several'
-	@echo 'make check-slow     tests with more nodes than processors like'
+	@echo 'make check-slow     many nodes, long series of faults, the packages'
 	@echo 'make test           everything, from setting up to the last test'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
 	@echo 'make package        a wheel and a Debian package with the images inside, in $(DIST)'
@@ -81,7 +81,7 @@ check-slow: $(STAMP)
 test: ALSO = test
 test: setup
 	bin/ssi doctor || true
-	$(PYTEST) tests/lint tests/unit tests/install
+	$(PYTEST) -n 2 --dist loadfile tests/lint tests/unit tests/install
 	bin/ssi build all
 	$(VENV)/bin/python -P tools/test_clusters.py $(WORKERS)
 

@@ -39,7 +39,7 @@ def choose_again(tests: list[str]) -> list[str]:
 def main(workers: str) -> int:
     """Run them; return the exit status for all."""
     FAILED.unlink(missing_ok=True)
-    status = run("tests", "-n", workers, "--dist", "loadfile")
+    status = run("tests", "-n", workers, "--dist", "loadfile", "--durations=15")
     if status != TESTS_FAILED or len(first := failed()) > MOST:
         return status
     print(f"\n{len(first)} failed; once more, one after the other:", flush=True)

@@ -116,9 +116,9 @@ def calm(ssi: Ssi) -> Iterator[None]:
     assert not logged, "\n".join(logged)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def shared(ssi: Ssi) -> Iterator[Cluster]:
-    """A cluster of nodes 1 to 3, booted once."""
+    """A cluster of nodes 1 to 3, booted once for a file: an idle cluster costs more than a boot."""
     with started(ssi, 3) as cluster:
         yield cluster
 

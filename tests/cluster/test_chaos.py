@@ -208,8 +208,9 @@ def check_scripts(chaos: Chaos) -> None:
     logger.info("%d events, %d scripts run again: their node died over them", len(runs), repeated)
 
 
-@pytest.mark.parametrize("kills", [10, pytest.param(100, marks=pytest.mark.slow)])
-@pytest.mark.timeout(3000)
+@pytest.mark.parametrize(
+    "kills", [10, pytest.param(100, marks=[pytest.mark.slow, pytest.mark.timeout(3000)])]
+)
 def test_chaos(chaos: Chaos, kills: int) -> None:
     torment(chaos, kills)
     check_counter(chaos)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import hashlib
+import uuid
 from collections.abc import Iterator
 
 import pytest
@@ -12,6 +13,11 @@ from support.clusters import Cluster, Ssi, started, wait_until
 from support.terminal import FIRST_PASSWORD, PASSWORD, Terminal, attached
 
 LOST = 69
+
+BEGIN_AGAIN = """
+until pgrep -x 'agetty|login'; do sleep 0.1; done
+pkill -STOP -x agetty; echo $0 >/dev/tty0; pkill -KILL -x 'agetty|login|bash'
+"""
 
 
 @pytest.fixture(scope="module")
@@ -24,17 +30,18 @@ def duo(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def fresh(duo: Cluster) -> Cluster:
-    """Node 1 has just booted: nothing on its console but a login prompt."""
-    if 1 in duo.nodes():
-        duo.crash(1)
-    duo.add(1)
+    """Node 1 is up."""
+    duo.restore(1, 2)
     return duo
 
 
 @pytest.fixture
 def shell(fresh: Cluster) -> Iterator[Terminal]:
-    """A terminal with a root shell on node 1."""
+    """A terminal with a new root shell on node 1."""
+    mark = uuid.uuid4().hex
     with attached(fresh, 1) as terminal:
+        fresh.run(1, "env", "SSI_PROC=local", "sh", "-c", BEGIN_AGAIN, mark)
+        terminal.expect(mark)  # behind the past of the console
         terminal.log_in()
         yield terminal
 
@@ -121,6 +128,15 @@ def test_two_who_are_attached_see_the_same(shell: Terminal, duo: Cluster) -> Non
     assert shell.run("echo still here") == "still here\n"
 
 
+# In the middle: init starts a getty only ten times in two minutes, and this test ends the node.
+def test_a_log_is_kept(shell: Terminal, duo: Cluster) -> None:
+    shell.run("echo for th''e log")
+    log = duo.logs / "node1.console"
+    assert "for the log" in log.read_text()
+    duo.crash(1)
+    assert "for the log" in log.read_text()
+
+
 def test_a_long_paste_arrives_whole(shell: Terminal, duo: Cluster) -> None:
     pasted = "".join(f"{number:05} {'abcdefghij' * 5}\n" for number in range(200))
     assert len(pasted) > 10_000
@@ -149,14 +165,6 @@ def test_the_console_is_quiet_while_others_come_and_go(shell: Terminal, duo: Clu
     said = log.read_bytes()[before:].decode()
     assert "dlm" not in said, said
     assert " kernel: dlm: " in duo.ssi("logs", "-c", str(duo.number), "node1")
-
-
-def test_a_log_is_kept(shell: Terminal, duo: Cluster) -> None:
-    shell.run("echo for th''e log")
-    log = duo.logs / "node1.console"
-    assert "for the log" in log.read_text()
-    duo.crash(1)
-    assert "for the log" in log.read_text()
 
 
 def test_a_crash_ends_the_session_and_says_so(shell: Terminal, duo: Cluster) -> None:

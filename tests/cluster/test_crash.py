@@ -22,12 +22,14 @@ from support.clusters import (
     wait_until,
 )
 from support.journal import check_records, start_writers, wait_for_records
+from support.marks import slowly
 from support.terminal import attached
 
 
-def test_twenty_crashes_and_rejoins_in_a_row(trio: Cluster) -> None:
+@pytest.mark.parametrize("count", [3, *slowly(20)])
+def test_crashes_and_rejoins_in_a_row(trio: Cluster, count: int) -> None:
     chance = random.Random(2002)
-    for number in range(20):
+    for number in range(count):
         victim = chance.randint(1, 3)
         trio.run(victim % 3 + 1, "sh", "-c", f"echo {number} >>/root/rounds; sync /root/rounds")
         trio.crash(victim)

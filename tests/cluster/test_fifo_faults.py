@@ -15,6 +15,7 @@ import pytest
 
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.fifos import Actor, Refused, acting, connect
+from support.marks import slowly
 
 _numbers = itertools.count(1)
 SEED = 6
@@ -144,7 +145,7 @@ def test_a_reader_dies_with_its_node(trio: Cluster, fifo: str) -> None:
         assert stayer.do("read", staying, 100) == ""
 
 
-@pytest.mark.parametrize("victims", [(1,), (2,), (1, 2)], ids=str)
+@pytest.mark.parametrize("victims", [*slowly((1,), (2,)), (1, 2)], ids=str)
 def test_daemons_are_killed_in_every_phase(
     trio: Cluster, fifo: str, victims: tuple[int, ...]
 ) -> None:
@@ -223,6 +224,7 @@ def answers(cluster: Cluster, node: int) -> bool:
 def test_a_stream_while_daemons_are_killed(trio: Cluster, fifo: str) -> None:
     """Every byte comes once and in order, whoever is killed."""
     chance = random.Random(SEED)
+    trio.run(1, "touch", f"{fifo}.got")
     # No daemon's children: those go with it.
     script = '(setsid python3 -c "$0" $1) >/dev/null 2>&1 </dev/null &'
     trio.run(2, "sh", "-c", script, STREAM, fifo)

@@ -28,6 +28,7 @@ ELSEWHERE = {
     "ssi build kernel --source ~/linux-7.2.tar.xz": "compiles another kernel for ten minutes",
     "ssi build root --include vim,strace": "makes another root for minutes",
     "ssi build root --suite forky": "so does this",
+    "apt-get install cron nginx postgresql": "test_services.py and examples/database.py do that",
 }
 """Commands that are not typed here, and why."""
 
@@ -244,15 +245,6 @@ def hear_of_the_job(reader: Reader, _screen: Terminal) -> None:
     reader.finish(1)
 
 
-def agree(reader: Reader, screen: Terminal) -> None:
-    """Have apt do what it has shown."""
-    screen.expect(r"\[Y/n\] ")
-    screen.type("y\r")
-    screen.expect(ASKS, within_s=INSTALLS_S)
-    assert reader.ssi("exec", "1", "--", "dpkg", "--audit") == ""
-    reader.forget(1)
-
-
 def watch_syslogs(reader: Reader, screen: Terminal) -> None:
     """See what node 2 has logged, and press Ctrl-C."""
     screen.expect("hello")
@@ -293,7 +285,6 @@ PLAYS: dict[str, Callable[[Reader, Terminal], None]] = {
     "ssi logs -f": watch_logs,
     "mkdir /srv/in; inotifywait -m -e close_write /srv/in": watch_the_folder,
     "echo job >/srv/in/1": hear_of_the_job,
-    "apt-get install cron nginx postgresql": agree,
     "tail -F /cluster/node*/var/log/cluster/syslog": watch_syslogs,
     "ssi clean --kept 10001": forget_the_root,
     "reboot": wait_for_the_boot,

@@ -11,6 +11,7 @@ import pytest
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
+from support.marks import slowly
 
 _keys = itertools.count(0x6610)
 GETVAL, GETNCNT = 12, 14
@@ -44,7 +45,7 @@ def refused(action: Callable[[], object]) -> str:
     return str(caught.value)
 
 
-@pytest.mark.parametrize("victims", [(1,), (2,), (1, 2)], ids=str)
+@pytest.mark.parametrize("victims", [*slowly((1,), (2,)), (1, 2)], ids=str)
 def test_daemons_are_killed_in_every_phase(
     trio: Cluster, key: int, victims: tuple[int, ...]
 ) -> None:

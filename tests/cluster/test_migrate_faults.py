@@ -15,6 +15,7 @@ import pytest
 from ssi.host.paths import TOP
 from support.clusters import FIND_DAEMON, Cluster, Ssi, started, wait_until
 from support.deaths import crash_at, die_at
+from support.marks import slowly
 
 logger = logging.getLogger(__name__)
 
@@ -22,6 +23,9 @@ PROGRAM = TOP / "tests/programs/moves.py"
 NODES = (1, 2, 3)
 
 STAYS, MOVES, ENDS = "stays", "moves", "ends"
+
+KINDS = ["daemon", "criu", "connections"]
+"""`make test` has each of them die at every point once, and `make check-slow` with all programs."""
 
 WAYS = {"away": (1, 2), "on": (2, 3), "home": (2, 1)}
 
@@ -137,24 +141,19 @@ def check_settled(cluster: Cluster) -> None:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", ["", "criu", "cut"], ids=["daemon", "criu", "connections"])
+@pytest.mark.parametrize("kind", [*slowly("", "criu"), "cut"], ids=KINDS)
 def test_something_dies(trio: Cluster, kind: str) -> None:
     check_moves(trio, kind)
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "kind", ["", *(pytest.param(kind, marks=pytest.mark.slow) for kind in ("criu", "cut"))]
-)
+@pytest.mark.parametrize("kind", slowly("", "criu", "cut"), ids=KINDS)
 def test_something_dies_and_memory_follows(trio: Cluster, kind: str) -> None:
     check_moves(trio, kind, "heavy")
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "kind", ["", "criu", pytest.param("cut", marks=pytest.mark.slow)],
-    ids=["daemon", "criu", "connections"],
-)  # fmt: skip
+@pytest.mark.parametrize("kind", ["", "criu", *slowly("cut")], ids=KINDS)
 def test_something_dies_and_it_talks_by_tcp(trio: Cluster, kind: str) -> None:
     """Nothing is lost of what it says, and who listens hears of its end."""
     check_moves(trio, kind, "connected")

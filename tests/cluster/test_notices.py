@@ -198,6 +198,7 @@ def test_daemons_that_are_killed_lose_nothing(trio: Cluster) -> None:
     wait_until(lambda: not trio.run(1, "ls", f"{FOLDER}/inner"), "all files are taken")
 
 
+@pytest.mark.slow  # the HOWTO has inotifywait, too
 def test_programs_of_debian(trio: Cluster) -> None:
     install_packages(trio, "inotify-tools", "entr")
     assert trio.run(1, "bash", "-c", PROGRAMS) == "job\n"

@@ -55,7 +55,9 @@ def hide_compilers(stranger: Person) -> None:
 def start_two(stranger: Person, images: Images) -> str:
     """Run a command across two nodes; return the words of `ssi start`."""
     if stranger.uid:
-        subprocess.run(["chown", "-hR", f"{stranger.uid}:", stranger.home], check=True)
+        subprocess.run(
+            ["chown", "-hR", f"{pwd.getpwuid(stranger.uid).pw_name}:", stranger.home], check=True
+        )
     assert list(stranger.top.rglob("static/xterm/xterm.js"))
     ssi = Ssi(stranger, images)
     assert "web" in ssi("--help")

@@ -9,6 +9,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, set_fault, started, wait_until
+from support.marks import slowly
 from support.pairs import HEAD, SAID, Pair
 
 PROGRAM = TOP / "tests/programs/pairs.py"
@@ -251,7 +252,7 @@ FAULTS = (
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("hop", HOPS)
+@pytest.mark.parametrize("hop", ["on", *slowly("away", "home")])
 def test_no_byte_is_lost_with_a_daemon(trio: Cluster, hop: str) -> None:
     source, target, by = HOPS[hop]
     pair = Pair(trio, "pairs.py")

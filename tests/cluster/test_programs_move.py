@@ -367,6 +367,7 @@ def test_a_compiler(trio: Cluster) -> None:
     trio.run(1, "cmp", "/root/one/moved.o", "/root/one/unmoved.o")
 
 
+@pytest.mark.slow
 def test_make_whose_compilers_move(trio: Cluster) -> None:
     trio.run(1, "python3", "/root/project.py", "/root/project", "12", "90")
     count, sums = 0, set()
@@ -382,6 +383,7 @@ def test_make_whose_compilers_move(trio: Cluster) -> None:
     assert len(sums) == 1
 
 
+@pytest.mark.slow
 def test_make_itself(trio: Cluster) -> None:
     """Its compilers stay where they are born, and it hears how they end."""
     build = ("make", "-C", "/root/itself", "-s", "-B", "-j4")

@@ -122,6 +122,8 @@ esac
 
 
 def test_services_of_all_nodes_end_first(duo: Cluster) -> None:
+    # A getty that starts throws the output of the console away.
+    wait_until(lambda: all("login: " in console(duo, n) for n in (1, 2)), "both gettys run")
     duo.run(1, "tee", "/etc/init.d/slow", given=SLOW)
     duo.run(1, "tee", "-a", "/etc/inittab.ssi", given=b"slow:2345:service@all:slow\n")
     duo.run(1, "sh", "-c", "chmod 755 /etc/init.d/slow; update-rc.d slow defaults; telinit q")
