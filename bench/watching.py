@@ -46,6 +46,11 @@ def read_cpu_s(pids: Iterable[int]) -> float:
 
 
 @contextlib.contextmanager
+def by_nobody() -> Watching:
+    yield [], []
+
+
+@contextlib.contextmanager
 def by_events(cluster: Cluster) -> Watching:
     argv = ["ssi", "events", "-c", str(cluster.number)]
     with cluster.ssi.person.start(argv, stdout=subprocess.PIPE) as process:
@@ -101,7 +106,7 @@ def main() -> int:
         for _ in count_rounds(args.rounds):
             for name, watching in {
                 "ssi events": by_events(cluster), "ssi top": by_top(cluster, "top"),
-                ALONE: contextlib.nullcontext((list[int](), list[int]())),
+                ALONE: by_nobody(),
                 "cluster top": by_top(cluster, "exec", "-it", "2", "--", "cluster", "top"),
                 "ssi web": by_web(cluster),
             }.items():  # fmt: skip

@@ -12,8 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.marks import slowly
 
-KILLS = 50
 SEED = 50
 
 # Writes lines under a lock that all nodes want; starts programs; asks and counts.
@@ -61,7 +61,8 @@ def answers(cluster: Cluster, node: int) -> bool:
     return result.status == 0 and result.out == "1-3\n"
 
 
-def test_a_killed_daemon_harms_nothing(trio: Cluster) -> None:
+@pytest.mark.parametrize("kills", [8, *slowly(50)])
+def test_a_killed_daemon_harms_nothing(trio: Cluster, kills: int) -> None:
     nodes = (1, 2, 3)
     look = ["env", "SSI_PROC=local", "pgrep", "-x", "agetty"]
     wait_until(lambda: all(trio.try_run(n, *look).out for n in nodes), "logins")
@@ -72,7 +73,7 @@ def test_a_killed_daemon_harms_nothing(trio: Cluster) -> None:
     chance = random.Random(SEED)
     killed = 0
     with ThreadPoolExecutor() as pool:
-        while killed < KILLS:
+        while killed < kills:
             victims = chance.sample(nodes, chance.choice((1, 2, 3)))
             list(pool.map(lambda node: kill_daemon(trio, node), victims))
             killed += len(victims)

@@ -68,7 +68,7 @@ async def _act_on_process(access: Access, action: Action) -> str:
             return await _explain(access, pid)
         case verb:
             await access.ask("migrate", f"--{verb}", pid)
-            return f"Process {pid} is {verb}ned."
+            return f"Process {pid} is {'pinned' if verb is Verb.PIN else 'unpinned'}."
 
 
 async def _explain(access: Access, pid: str) -> str:

@@ -3,11 +3,15 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import getpass
 import os
 import re
+import shutil
 import subprocess
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from ssi.common.errors import BuildError, UsageError
@@ -105,6 +109,14 @@ PHASES = (
 """What mmdebstrap prints on its way."""
 
 
+@contextlib.contextmanager
+def _open_folder() -> Iterator[Path]:
+    """Yield a folder that mmdebstrap's root can read: that user cannot enter a closed home."""
+    with tempfile.TemporaryDirectory(prefix="ssi-recipe-") as name:
+        Path(name).chmod(0o755)
+        yield Path(name)
+
+
 def _bootstrap(
     recipe: Recipe, suite: str, packages: list[str], work: Path, target: Path, report: Report
 ) -> None:
@@ -124,11 +136,16 @@ def _bootstrap(
     apt = Apt(work / "apt", find_mirror())
     apt.update([suite], report)
     check_versions(recipe, suite, lambda name: apt.newest(name).version)
-    argv = mmdebstrap_argv(recipe, suite, packages, find_mode(), read_acquire_options(), target)
-    sources = _sources(recipe, suite, work)
+    mode, settings = find_mode(), read_acquire_options()
     try:
-        # SOURCE_DATE_EPOCH: two builds from the same packages are the same, files' times too.
-        run(Command([*argv, *sources], log=log, env={"SOURCE_DATE_EPOCH": "0"}), hear)
+        with _open_folder() as folder:
+            if recipe.folder == DEFAULT.resolve():
+                Path(shutil.copy(recipe.customize, folder)).chmod(0o755)
+                recipe = dataclasses.replace(recipe, folder=folder)
+            argv = mmdebstrap_argv(recipe, suite, packages, mode, settings, target)
+            sources = _sources(recipe, suite, work)
+            # SOURCE_DATE_EPOCH: two builds from the same packages are the same, files' times too.
+            run(Command([*argv, *sources], log=log, env={"SOURCE_DATE_EPOCH": "0"}), hear)
     except BuildError as error:
         raise BuildError(
             f"the userland of {suite} could not be made: {error}", hint=error.hint
