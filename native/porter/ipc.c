@@ -401,8 +401,11 @@ static bool save_queue(int id, struct about *about)
 
 	for (int tries = 0; tries < 5; tries++) {
 		saved_length = start;
-		if (syscall(SYS_msgctl, id, IPC_STAT, &before) || !save_messages(id, &about->count) ||
-		    syscall(SYS_msgctl, id, IPC_STAT, &after))
+		if (syscall(SYS_msgctl, id, IPC_STAT, &before))
+			return false;
+		after = before;
+		about->count = 0;
+		if (before.msg_qnum && (!save_messages(id, &about->count) || syscall(SYS_msgctl, id, IPC_STAT, &after)))
 			return false;
 		if (!memcmp(&before, &after, sizeof(after)))
 			break;

@@ -235,6 +235,9 @@ void keep_object(uint32_t owner, uint8_t kind, const void *data, size_t length)
 		{ .iov_base = &owner, .iov_len = sizeof(owner) },
 		{ .iov_base = (void *)(uintptr_t)data, .iov_len = length },
 	};
+	/* Only the porter writes these files, so it need not read the version that it wrote last. */
+	static char last_path[64];
+	static uint64_t written;
 	struct frame_kept head;
 	char path[64], fresh[72];
 
@@ -242,8 +245,10 @@ void keep_object(uint32_t owner, uint8_t kind, const void *data, size_t length)
 		return;
 	memcpy(&head, data, sizeof(head));
 	(void)snprintf(path, sizeof(path), FOLDER "/%u-%016llx", kind, (unsigned long long)head.object);
-	if (!is_later(path, head.version))
+	if ((strcmp(path, last_path) || head.version < written) && !is_later(path, head.version))
 		return;
+	strcpy(last_path, path);
+	written = head.version;
 	(void)snprintf(fresh, sizeof(fresh), "%s.partial", path);
 	if (!write_file(fresh, parts, 2) || rename(fresh, path))
 		perror("porter: " FOLDER);

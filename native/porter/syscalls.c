@@ -136,7 +136,7 @@ static size_t put_caller(const struct seccomp_notif *call, unsigned char *place,
 	struct frame_caller caller = { 0 };
 	char *at;
 
-	if (!read_about((pid_t)call->pid, "status", status, sizeof(status)) || !still_waits(call->id))
+	if (!read_about((pid_t)call->pid, "status", status, sizeof(status)))
 		return 0;
 	caller.pid = (uint32_t)read_number(status, "\nTgid:", 0);
 	caller.uid = (uint32_t)read_number(status, "\nUid:", 1);
@@ -353,7 +353,8 @@ static int64_t ask_there(const struct seccomp_notif *call, const struct wish *wi
 	before = put_caller(call, data, MOST_GIVEN - MOST_TEXT);
 	if (before)
 		length = copy(call, wish->from, data + before, NULL, wish->length);
-	if (!before || (length < wish->length && !wish->is_less_good)) {
+	/* The IDs are the caller's if it still waits; a copy of some bytes has checked that. */
+	if (!before || (!length && !still_waits(call->id)) || (length < wish->length && !wish->is_less_good)) {
 		free(request);
 		return -EFAULT;
 	}
