@@ -104,21 +104,25 @@ def test_events_come_once_whatever_dies(trio: Cluster) -> None:
     kill_daemon(trio, 1)
     wait_until(lambda: answers(trio, 1), "the next daemon answers")
     init = trio.nodes()[1]["init_node"]
+    heir = min({1, 2} - {init})
+    trio.run(1, "tee", "/etc/kept", given=b"path = /usr/bin/sleep\nargs = 555\n")
+    trio.run(1, "spawndaemon", "-F", str(init), "-B", str(heir), "-r", "/etc/kept")
+    wait_until(lambda: " ok " in trio.run(1, "spawndaemon", "-L"), "keepalive runs the program")
     with showing(trio, "top") as top:
         trio.run(2, "migrate", "3", pid)
         top.see(rf"\({pid}\) moved")
         top.type(f"c{init}\r")
-        top.see("took over init")
+        top.see("took over /usr/bin/sleep")
         assert init not in trio.nodes()
         top.type("a\r")
         top.see(rf"^node{init} is up")
         assert trio.run(2, "cluster") == "1-3\n"
-        news = [json.loads(read_line(reader)) for _ in range(4)]
+        news = [json.loads(read_line(reader)) for _ in range(5)]
         trio.ssi("stop", str(trio.number))
         top.see("has ended")
     assert [(one["kind"], one["node"], one["former"], one["pid"]) for one in news] == [
         ("move", 3, 2, int(pid)), ("nodedown", init, 0, 0),
-        ("takeover", min({1, 2} - {init}), init, 0), ("nodeup", init, 0, 0),
+        ("takeover", heir, init, 0), ("takeover", heir, init, 0), ("nodeup", init, 0, 0),
     ]  # fmt: skip
-    assert [one["number"] for one in events + news] == list(range(1, len(events) + 5))
+    assert [one["number"] for one in events + news] == list(range(1, len(events) + 6))
     assert reader.wait(30) == 0

@@ -27,6 +27,8 @@ DRAW_S = 0.05
 
 MAX_LINE = 1000
 
+CHOOSING = frozenset({"up", "down", "page up", "page down", "home", "end"})
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Question:
@@ -107,6 +109,7 @@ class App:
 
     def _notice_keys(self, keys: list[str], _: object) -> list[str]:
         self._picture.changes.tell()  # a new size of the window is a key, too
+        self._screen.has_chosen |= not CHOOSING.isdisjoint(keys)
         return keys
 
     def _press(self, key: str) -> None:
@@ -158,6 +161,7 @@ class App:
     def _act(self, verb: Verb, prompt: str = "", default: str = "") -> None:
         """Act on the process that is selected now, after a question if there is a `prompt`."""
         pid = self._screen.selected.pid if self._screen.selected else 0
+        self._screen.has_chosen = True
 
         async def act(word: str) -> None:
             self._screen.say(f"{verb} {word} ...")

@@ -54,6 +54,8 @@ class Screen:
         self.recent = collections.deque[str](maxlen=REMEMBERED)
         """Events, and the output of commands."""
         self.node_page = 0
+        self.has_chosen = False
+        """Until the user chooses a process, the list stays at its first line."""
         self._title, self._nodes, self._heads, self._recent = (Label() for _ in range(4))
         self._panel, self._message = Label("space"), Label("space")
         self._keys = urwid.AttrMap(urwid.Text(texts.KEYS, wrap="clip"), "title")
@@ -94,7 +96,9 @@ class Screen:
             line.original_widget.show(texts.render_process(row))
         if list(lines) != list(known):
             self._lines[:] = lines.values()
-            if selected and selected.pid in lines:
+            if lines and not self.has_chosen:
+                self._lines.set_focus(0)
+            elif selected and selected.pid in lines:
                 self._lines.set_focus(list(lines).index(selected.pid))
 
     def say(self, text: str, look: str | None = None) -> None:
