@@ -26,8 +26,10 @@ from ssi.node.process.listener import GO_ON, HeldCall, Judge, Verdict
 from ssi.node.process.places import Places
 from ssi.node.process.signals import INFO_SIZE, MAX_SIGNAL, Sending, load_sending, send
 from ssi.node.processes import MAX_BEGUN, start_of
+from ssi.node.waiting import wait_until
 
 REMEMBERED = 1000
+STARTS_S = 5.0
 TAKEN: Message = {"result": 0, "error": 0, "node": 0}
 NOBODY: Message = {"result": 0, "error": errno.ESRCH, "node": 0}
 
@@ -137,7 +139,7 @@ class Foreign:
                 return NOBODY
             if node != self._places.node and self._places.is_ghost(pid):
                 try:
-                    there = await self._asking.ask(node, call.name, call.body)
+                    there = await self._ask_body(node, pid, call)
                 except NodeLost:
                     there = NOBODY
                 # Until its parent has heard of its end it is a zombie, which takes signals.
@@ -148,6 +150,20 @@ class Foreign:
             return {**await answer(call), "node": self._places.node}
 
         return pass_on
+
+    async def _ask_body(self, node: int, pid: int, call: Call) -> Message:
+        """Ask the node of a ghost's body; that node may not have started the body yet."""
+
+        def has_started() -> bool:
+            ghost = self._places.ghosts.find(pid)
+            return not (ghost and ghost.starts)
+
+        had_started = has_started()
+        answer = await self._asking.ask(node, call.name, call.body)
+        if had_started or answer["error"] != errno.ESRCH:
+            return answer
+        await wait_until(has_started, within_s=STARTS_S)
+        return await self._asking.ask(node, call.name, call.body)
 
     def _is_another(self, call: Call, pid: int) -> bool:
         """Tell whether the process that is meant has ended, and its PID is another's."""
