@@ -7,8 +7,8 @@ import argparse
 
 from ssi.cli.output import add_json, print_json
 from ssi.cli.request import split_cluster
-from ssi.host.cluster.client import ask
 from ssi.host.cluster.spec import choose_running
+from ssi.host.cluster.stopping import crash_nodes
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -19,7 +19,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Crash the nodes; return when nothing of them is left."""
     cluster, nodes = split_cluster(args.words)
-    answer = ask(choose_running(cluster), {"do": "rm", "nodes": nodes})
+    crashed = crash_nodes(choose_running(cluster), nodes)
     if args.json:
-        print_json({"nodes": answer["nodes"]})
+        print_json({"nodes": crashed})
     return 0

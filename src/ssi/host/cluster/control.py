@@ -173,7 +173,7 @@ class Control:
         await self._supervisor.crash(nodes)
         if not self._supervisor.members:
             self.finished.set()
-        return {"nodes": sorted(nodes)}
+        return {"nodes": sorted(nodes), "ends": self.finished.is_set()}
 
     async def _stop(self, _: Line, request: Message) -> Answer:
         within_s = wire.get_int(request, "within_s", 0, 3600) if "within_s" in request else LEAVE_S

@@ -7,6 +7,7 @@ import fcntl
 import os
 import socket
 import time
+from collections.abc import Sequence
 
 from ssi.common.errors import SsiError
 from ssi.host.cluster.client import ask
@@ -58,11 +59,23 @@ def wait_unlocked(place: ClusterPlace, within_s: float) -> bool:
     return True
 
 
-def stop_cluster(place: ClusterPlace, *, within_s: int) -> list[int]:
-    """Stop the cluster; return the nodes that had to be killed. Never hangs."""
-    answer = ask(place, {"do": "stop", "within_s": within_s}, within_s=within_s + END_S)
+def _wait_ended(place: ClusterPlace) -> None:
     if not wait_unlocked(place, END_S):
         raise SsiError(
             f"cluster {place.id}: its supervisor does not end", hint="`ssi clean --force` ends it"
         )
+
+
+def crash_nodes(place: ClusterPlace, nodes: Sequence[int]) -> list[int]:
+    """Crash `nodes` and return them. After the last node, wait for the supervisor's end."""
+    answer = ask(place, {"do": "rm", "nodes": nodes})
+    if answer.get("ends"):
+        _wait_ended(place)
+    return [int(node) for node in answer["nodes"]]
+
+
+def stop_cluster(place: ClusterPlace, *, within_s: int) -> list[int]:
+    """Stop the cluster; return the nodes that had to be killed. Never hangs."""
+    answer = ask(place, {"do": "stop", "within_s": within_s}, within_s=within_s + END_S)
+    _wait_ended(place)
     return [int(node) for node in answer["killed"]]
