@@ -52,6 +52,6 @@ def test_exit_statuses_are_those_of_onnode(busy: Cluster) -> None:
 
 
 def test_a_silent_node_is_skipped(busy: Cluster) -> None:
-    stopped = stop_daemon(busy, 3, 8)
-    wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", within_s=6)
+    stopped = stop_daemon(busy, 3, 12)  # a node's last load counts for 5.4 s
+    wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", within_s=12)
     assert stopped.wait() == 0

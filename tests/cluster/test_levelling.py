@@ -203,6 +203,8 @@ def test_make_uses_all_nodes(calm_trio: Cluster) -> None:
 PARENT = """
 import os, signal
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+print(os.getpid(), flush=True)
+os.dup2(2, 1)
 signal.sigwait({signal.SIGUSR1})
 for _ in range(3):
     if not os.fork():
@@ -213,7 +215,7 @@ signal.pause()
 
 
 def test_children_keep_their_parent(calm_trio: Cluster) -> None:
-    begin = 'SSI_LOADLEVEL=1 setsid python3 -c "$0" </dev/null >/dev/null 2>&1 & echo $!'
+    begin = '(SSI_LOADLEVEL=1 setsid python3 -c "$0" </dev/null 2>/dev/null &) | cat'
     parent = calm_trio.run(1, "sh", "-c", begin, PARENT).strip()
 
     def list_children() -> list[int]:
