@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 def list_requirements(text: str, extras: list[str]) -> list[str]:
-    """Return the requirements in `text`, those of `extras` included."""
+    """Return the requirements in `text`, including the requirements of `extras`."""
     project = tomllib.loads(text)["project"]
     optional = project.get("optional-dependencies", {})
     return [*project["dependencies"], *(one for extra in extras for one in optional[extra])]

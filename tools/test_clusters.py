@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Run the tests that boot clusters, and those that fail a second time: `test_clusters.py WORKERS`.
+"""Run the tests that boot clusters, and rerun the failed tests: `test_clusters.py WORKERS`.
 
-A machine that others use takes its processors away for seconds, and a node that is not run for its
-token time is fenced, rightly. So what fails is run once more, with nothing beside it and on new
-clusters. What passes only then is named at the end, and its logs are kept: somebody should look.
+A shared machine takes its processors away for seconds, and a node that is not run for its token
+time is fenced, rightly. So this script reruns failed tests, one at a time and on new clusters. The
+script then names the tests that passed only the second time; their logs are kept for inspection.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PYTEST = [sys.executable, "-P", "-m", "pytest", "-m", "(node or cluster) and not
 FAILED = TOP / ".pytest_cache/v/cache/lastfailed"
 TESTS_FAILED = 1
 MOST = 60
-"""More that fail are no accident."""
+"""More failures than this are no accident."""
 
 
 def run(*options: str) -> int:
@@ -32,12 +32,12 @@ def failed() -> list[str]:
 
 
 def choose_again(tests: list[str]) -> list[str]:
-    """Return what to run again for `tests`: their files, as some tests build on those before."""
+    """Return the files to rerun for `tests`: whole files, as some tests build on earlier tests."""
     return sorted({test.partition("::")[0] for test in tests})
 
 
 def main(workers: str) -> int:
-    """Run them; return the exit status for all."""
+    """Run the cluster tests; return the overall exit status."""
     FAILED.unlink(missing_ok=True)
     status = run("tests", "-n", workers, "--dist", "loadfile", "--durations=15")
     if status != TESTS_FAILED or len(first := failed()) > MOST:

@@ -4,8 +4,8 @@
 import signal
 import sys
 
-# Ctrl-C while modules load ends us without a traceback; `main` then takes it as it should. Who was
-# started in the background ignores it, and goes on to.
+# Ctrl-C during the imports ends the process without a traceback; `main` then restores the handler.
+# A process that was started in the background keeps ignoring SIGINT.
 if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 

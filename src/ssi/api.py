@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: LGPL-2.1-or-later
-"""What a Python program can ask about the cluster it runs in: `import ssi.api`.
+"""The interface through which a Python program queries its cluster: `import ssi.api`.
 
-Each call asks the node daemon, and waits up to ten seconds while that is being restarted. In C the
-same is libssi (ssi.h).
+Each call asks ssid, and waits up to ten seconds while ssid restarts. The C equivalent is libssi
+(ssi.h).
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class CannotMove(SsiError):
 
 
 class DaemonRestarted(NodeLost):
-    """The node daemon has ended while it was listened to; `Events.reopen` listens to the next."""
+    """ssid ended while the caller was listening; `Events.reopen` connects to the new ssid."""
 
     code = "daemon-restarted"
 
@@ -83,7 +83,7 @@ class Transition:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Membership:
-    """Who is in the cluster, after the transition numbered `transition`."""
+    """The cluster's members after the transition numbered `transition`."""
 
     transition: int
     view: int
@@ -133,12 +133,12 @@ def _read_frame(line: socket.socket) -> tuple[int, bytes]:
 
 
 def _open(words: tuple[str, ...], deadline: float) -> tuple[socket.socket, tuple[int, bytes]]:
-    """Return a connection that has asked, and the first frame of the answer."""
+    """Send a request; return the connection and the first frame of the answer."""
     while True:
         line = None
         try:
             line = _connect()
-            # One that turns us away does not read, but has said why.
+            # When ssid refuses a caller, ssid sends the reason without reading the request.
             with contextlib.suppress(ConnectionError):
                 line.sendall(frames.encode_call(words))
             return line, _read_frame(line)
@@ -174,7 +174,7 @@ def _read_answer(line: socket.socket, frame: tuple[int, bytes]) -> str:
 
 
 def _ask(*words: str, again: bool = True) -> str:
-    """Return the answer; a question that does something is not asked twice."""
+    """Return ssid's answer; a request with side effects is not sent twice."""
     deadline = time.monotonic() + PATIENCE_S
     while True:
         line, frame = _open(words, deadline)
@@ -227,12 +227,12 @@ def cluster_name() -> str:
 
 
 def node_number() -> int:
-    """Return the number of the node this runs on."""
+    """Return the number of the caller's node."""
     return int(dict(_ask_one("api-cluster"))["node"])
 
 
 def membership() -> Membership:
-    """Return who is in the cluster now."""
+    """Return the cluster's current membership."""
     record = _ask_one("api-membership")
     fields = dict(record)
     members, up = (tuple(int(value) for key, value in record if key == word)
@@ -241,7 +241,7 @@ def membership() -> Membership:
 
 
 def node_info(node: int) -> Node:
-    """Return what is known of `node`."""
+    """Return the state, address and last transition of `node`."""
     return _to_node(_ask_one("api-node", str(node)))
 
 
@@ -251,19 +251,19 @@ def nodes() -> list[Node]:
 
 
 def set_state(node: int, state: str) -> None:
-    """Have `node` go to `state`; for root."""
+    """Set the state of `node`; the caller must be root."""
     _ask("api-setstate", str(node), state, again=False)
 
 
 def migrate(node: int, pid: int | None = None) -> None:
-    """Move a process to `node`: this one, which then goes on there, or `pid`.
+    """Move the calling process, or process `pid`, to `node`.
 
-    Raises UsageError if that is no node's number, Denied for a process that one may not signal, and
-    CannotMove with the reasons if it stays.
+    Raises UsageError for an invalid node number, Denied for a process that the caller may not
+    signal, and CannotMove with the reasons if the process stays.
     """
     folder = Path(f"/proc/{'self' if pid is None else pid}")
     try:
-        # Unbuffered: what comes of the write is what comes of the move.
+        # Unbuffered: the result of the write is the result of the move.
         with (folder / "goto").open("wb", buffering=0) as goto:
             goto.write(str(node).encode())
     except FileNotFoundError:
@@ -275,7 +275,7 @@ def migrate(node: int, pid: int | None = None) -> None:
 
 
 def migrate_group(node: int, group: int) -> None:
-    """Move all processes of a process group to `node`, this one as well if it is in it.
+    """Move all processes of a process group to `node`, including a caller in that group.
 
     Raises UsageError as migrate does, and CannotMove with a line for each process that stays: the
     others have moved.
@@ -284,7 +284,7 @@ def migrate_group(node: int, group: int) -> None:
 
 
 def migrate_session(node: int, session: int) -> None:
-    """Move all processes of a session to `node`, as migrate_group does those of a group."""
+    """Move all processes of a session to `node`, as migrate_group does for a group."""
     _migrate_all(node, "session", session)
 
 
@@ -328,9 +328,9 @@ def _raise_refusal(error: OSError, folder: Path, node: int) -> NoReturn:
 class Events:
     """Transitions as they happen, after the one numbered `since`; a context manager.
 
-    `detailed` is for all of them, else only those by which a node becomes UP or ceases to be. To
-    iterate waits for each, and goes on with the next node daemon when one ends. `fileno` is for
-    select and poll: when it is readable, `read` returns a transition or raises DaemonRestarted.
+    `detailed` selects all transitions; the default is only transitions to and from UP. Iteration
+    waits for each transition, and reconnects when ssid restarts. `fileno` is for select and poll:
+    when the descriptor is readable, `read` returns a transition or raises DaemonRestarted.
     """
 
     def __init__(self, since: int, *, detailed: bool = False) -> None:
@@ -357,7 +357,7 @@ class Events:
             self._line = None
 
     def reopen(self) -> None:
-        """Listen to the node daemon that is there now; nothing is missed. `fileno` is another."""
+        """Reconnect to the current ssid without missing a transition; `fileno` changes."""
         self.close()
         deadline = time.monotonic() + PATIENCE_S
         line, (kind, data) = _open(("api-events", str(self.last), self._kind), deadline)
@@ -416,9 +416,9 @@ def wait_for_transition(
     *,
     wanted: Callable[[Transition], bool] = lambda _: True,
 ) -> Transition | None:
-    """Return the first `wanted` transition after number `after`, of simple ones; None in `timeout`.
+    """Return the first `wanted` transition to or from UP after number `after`; None on timeout.
 
-    It may have happened already.
+    The transition may have happened already.
     """
     deadline = None if timeout is None else time.monotonic() + timeout
     with Events(after) as events:

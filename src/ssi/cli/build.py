@@ -45,7 +45,7 @@ def _options(args: argparse.Namespace) -> BuildOptions:
 
 def build_with_progress(what: str, options: BuildOptions) -> None:
     """Build, and show the progress on standard error."""
-    # Asked to end, we end what we started, as with Ctrl-C.
+    # SIGTERM and SIGHUP end the build's child processes, as Ctrl-C does.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     begin = time.monotonic()
@@ -64,7 +64,7 @@ def _show_status(statuses: list[BuildStatus]) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Build, or say what would be."""
+    """Build the images, or print their status."""
     options = _options(args)
     if not args.status:
         build_with_progress(args.what, options)

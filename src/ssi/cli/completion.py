@@ -21,7 +21,7 @@ MANUAL = "man"
 NAMES = ("nodes", "absent", "clusters", "kept")
 
 ANSWERS_WITHIN_S = 1.0
-"""A person waits for the tab key."""
+"""Short, because the user is waiting after pressing Tab."""
 
 NODES, ABSENT, CLUSTERS, KEPT = (
     {"bash": f"_ssi_{names}", "zsh": f"_ssi_{names}"} for names in NAMES
@@ -41,7 +41,7 @@ COMPLETED = {
     ("logs", "cluster"): KEPT, ("logs", "nodes"): NODES,
     ("publish", "cluster"): CLUSTERS, ("net", "cluster"): CLUSTERS, ("clean", "kept"): KEPT,
 }  # fmt: skip
-"""What completes an argument, by verb and the name argparse keeps it under."""
+"""The completer of each argument, by verb and argparse's `dest`."""
 
 BASH = """
 _ssi() {
@@ -80,7 +80,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print a script, or the names that one asks for."""
+    """Print a completion script, the manual page, or the names that a script requests."""
     if args.what in SHELLS:
         print_line(render_script(args.what))
     elif args.what == MANUAL:
@@ -96,7 +96,7 @@ def run(args: argparse.Namespace) -> int:
 
 def render_script(shell: str) -> str:
     """Return the completion script for `shell`."""
-    from ssi.cli.main import make_parser  # noqa: PLC0415 - it imports this module as a verb
+    from ssi.cli.main import make_parser  # noqa: PLC0415 - main imports this module as a verb
 
     parser = make_parser()
     _mark_completed(parser)
@@ -104,7 +104,7 @@ def render_script(shell: str) -> str:
     preamble = "".join(one.replace("NAMES", names) for names in NAMES)
     script = str(shtab.complete(parser, shell, preamble=preamble))
     if shell == "bash":
-        # Its last line completes file names where there is nothing to complete.
+        # shtab's last line completes file names where there is nothing to complete.
         script = script[: script.rindex("complete -o bashdefault")] + BASH
     return script
 

@@ -26,7 +26,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Attach until the person leaves or the node dies."""
+    """Attach to the console until the user detaches or the node dies."""
     node, place = args.node, choose_running(args.cluster)
     require_node(place, node)
     if sys.stdin.isatty():
@@ -42,9 +42,9 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _wait_up(place: ClusterPlace, node: int) -> None:
-    """Wait until a node that reboots is there again; raises SsiError if it does not come."""
+    """Wait until a rebooting node runs again; raises SsiError on timeout."""
     until = time.monotonic() + REBOOT_S
     while node not in list_nodes(place):
         if time.monotonic() > until:
             raise NodeLost(f"node{node} has not come back")
-        time.sleep(0.5)  # the supervisor tells only those who are attached
+        time.sleep(0.5)  # the supervisor notifies only attached clients

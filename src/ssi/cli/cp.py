@@ -43,7 +43,7 @@ def split_path(word: str) -> tuple[int | None, str]:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Copy; return 0 if all was copied."""
+    """Copy the files; return 0 if all were copied."""
     sources = [split_path(word) for word in args.sources]
     to, target = split_path(args.target)
     places = {node for node, _ in sources}

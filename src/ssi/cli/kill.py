@@ -28,9 +28,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def parse_pid(text: str, hint: str = OWN) -> int:
-    """Return the PID in `text`, or raise UsageError: others than people's are each node's own.
+    """Return the cluster-wide PID in `text`, or raise UsageError.
 
-    `hint` says what can be done with one of those.
+    `hint` is the advice for a PID below FIRST_PID, which is local to each node.
     """
     if not re.fullmatch("[0-9]{1,7}", text):
         raise UsageError(f"{text!r} is no PID", hint="`ssi ps` shows them")

@@ -30,7 +30,7 @@ def _status(place: ClusterPlace) -> dict[str, Any]:
     return {
         "id": place.id, "state": "running",
         "started": answer["started"], "nodes": answer["nodes"],
-        # A supervisor of an older version does not say these.
+        # A supervisor of an older version does not send these fields.
         "lost": answer.get("lost", []), "published": answer.get("published", []),
     }  # fmt: skip
 
@@ -63,7 +63,7 @@ def run(args: argparse.Namespace) -> int:
     if not clusters:
         print_line("No clusters have been found")
         return 0
-    from ssi.cli.table import print_table  # noqa: PLC0415 - a script with --json need not wait for it
+    from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
 
     print_line("The following clusters have been found:")
     rows = []
@@ -87,7 +87,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _print_lost(clusters: list[dict[str, Any]]) -> None:
-    """Say which nodes have died by themselves, and how to have them back."""
+    """Print the nodes that died unexpectedly, and the command that restarts them."""
     for cluster in clusters:
         lost = [Loss.from_message(row) for row in cluster["lost"]]
         if not lost:

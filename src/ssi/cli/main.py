@@ -41,13 +41,13 @@ VERBS = {
     "clean": "remove what a crash left",
     "completion": "print a shell's completion script",
 }
-"""In the order of `ssi -h`, with what that says of them; each is a module here."""
+"""The verbs and their summaries, in the order of `ssi -h`; each verb is a module here."""
 
 INTERRUPTED = 128 + signal.SIGINT
 
 
 def make_parser(only: str | None = None) -> argparse.ArgumentParser:
-    """Return the parser of all verbs, from which completion and the manual are made, or of one.
+    """Return the parser of the verb `only`, or of all verbs for completion and the manual.
 
     All of the modules take half a second to load, which a script with many commands would notice.
     """
@@ -59,7 +59,7 @@ def make_parser(only: str | None = None) -> argparse.ArgumentParser:
     for verb in [only] if only else VERBS:
         module = importlib.import_module(f"ssi.cli.{verb}")
         text = (module.__doc__ or "").strip()
-        # What has several lines is laid out already.
+        # A description of several lines is laid out already.
         layout = argparse.RawDescriptionHelpFormatter if "\n" in text else argparse.HelpFormatter
         subparser = verbs.add_parser(
             verb, help=VERBS[verb], description=text, formatter_class=layout
@@ -95,13 +95,13 @@ def main(argv: Sequence[str] | None = None) -> int:
             sys.stderr.write(f"ssi: hint: {error.hint}\n")
         return error.exit_status
     except KeyboardInterrupt:
-        # What asyncio was just setting up complains as it is thrown away.
+        # Half-initialised asyncio objects print warnings when they are collected.
         sys.unraisablehook = lambda _: None
         warnings.simplefilter("ignore")
         sys.stderr.write("ssi: interrupted\n")
         return INTERRUPTED
     except BrokenPipeError:
-        # Who read our output has gone; what is left in the buffer must not be tried again at exit.
+        # The reader of stdout has gone; Python must not retry the buffered output at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 128 + signal.SIGPIPE
     return status

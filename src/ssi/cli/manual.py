@@ -30,7 +30,7 @@ def _format(prog: str) -> argparse.HelpFormatter:
 
 
 def render_manual(parser: argparse.ArgumentParser, version: str) -> str:
-    """Return the page: what `ssi -h` says, then `ssi VERB -h` for each verb."""
+    """Return the page: the output of `ssi -h`, then of `ssi VERB -h` for each verb."""
     (verbs,) = (
         action.choices
         for action in parser._actions  # noqa: SLF001 - argparse has no other way to its subparsers

@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Move them; return migrate's exit status."""
+    """Move the processes; return migrate's exit status."""
     options = [*(["-w"] if args.whole else []), *([args.kind] if args.kind else [])]
     pids = [str(parse_pid(pid, OWN)) for pid in args.pids]
     argv = ["migrate", *options, str(args.node), *pids]

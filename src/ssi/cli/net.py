@@ -50,7 +50,7 @@ def run(args: argparse.Namespace) -> int:
     """Change or show the faults of a cluster's network."""
     words = _read_words(args)
     if words != ["show"]:
-        # Before anything is asked of anybody: a mistake needs no running cluster to be told.
+        # Parse before the first request, so that a usage error needs no running cluster.
         parse_faults(words, Faults())
     place = choose_running(args.cluster)
     answer = client.ask(place, {"do": "net"})

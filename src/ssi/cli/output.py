@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What commands print. stdout is the result, stderr is talk."""
+"""The output of commands: results go to stdout, remarks to stderr."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssi.common.errors import SsiError
 
 
 def talk(text: str) -> None:
-    """Say what a person wants to know and a program does not."""
+    """Print a remark for the user to standard error."""
     sys.stderr.write(text + "\n")
 
 
@@ -35,7 +35,7 @@ def print_line(text: str) -> None:
 
 
 def finish_output() -> None:
-    """Have all that was printed written; raises SsiError if there is no room for it."""
+    """Flush standard output; raises SsiError if the disk is full."""
     try:
         sys.stdout.flush()
     except OSError as error:
@@ -45,6 +45,6 @@ def finish_output() -> None:
 def _explain(error: OSError) -> OSError | SsiError:
     if isinstance(error, BrokenPipeError):
         return error
-    # What is left in the buffer must not be tried again at exit.
+    # Python must not retry the buffered output at exit.
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return SsiError(f"the result could not be written: {error.strerror}")

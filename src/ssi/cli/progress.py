@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a build shows of its progress: a bar on a terminal, timed lines elsewhere."""
+"""The progress display of a build: a bar on a terminal, timed lines elsewhere."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from rich.progress import (
 from ssi.host.build.options import Report
 
 talk = Console(stderr=True, highlight=False, soft_wrap=True)
-"""Where it is shown."""
+"""The console that shows the progress."""
 
 EVERY_S = 20.0
 """Between two lines of a step that takes long."""
@@ -47,7 +47,7 @@ class Lines(Report):
         self._say(name)
 
     def progress(self, done: int, total: int) -> None:
-        """Say now and then how far it is, and what is left at this pace."""
+        """Print the step's progress and estimated remaining time, every EVERY_S at most."""
         now = time.monotonic()
         if now - self._last < EVERY_S or not done:
             return
@@ -82,7 +82,7 @@ class Bars(Report):
             self._bars.update(self._task, completed=done, total=total)
 
     def note(self, text: str) -> None:
-        """Print it above the bars."""
+        """Print the note above the bars."""
         self._bars.console.print(text, markup=False)
 
 

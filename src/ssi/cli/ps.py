@@ -41,7 +41,7 @@ def render_time(time_s: float) -> str:
 
 
 def run(args: argparse.Namespace) -> int:
-    """List the processes; return 69 if a node does not tell its."""
+    """List the processes; return 69 if a node does not answer."""
     place = choose_running(args.cluster)
     found, silent = list_processes(place, everything=args.all)
     rows = [dataclasses.asdict(process) for process in found]

@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _split(args: argparse.Namespace) -> tuple[int | None, list[str]]:
     """Return the cluster that is meant, and the ports.
 
-    A port can look like a cluster's number: it is one where nothing follows, and behind -c.
+    A port can look like a cluster number. Such a word is a port if it stands alone or -c is given.
     """
     first, *others = args.words
     if args.cluster is None and others and re.fullmatch("1[0-9]{4}", first):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the verbs about running clusters share: which cluster is meant, and asking it."""
+"""Helpers of the verbs for running clusters: choosing the cluster and querying its supervisor."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def take_cluster(words: Sequence[str]) -> tuple[int | None, Sequence[str]]:
 
 
 def split_cluster(words: Sequence[str]) -> tuple[int | None, list[int]]:
-    """Return what ``[CLUSTER] NODE…`` means; ``all`` are those that run."""
+    """Parse ``[CLUSTER] NODE…``; ``all`` means the running nodes."""
     cluster, words = take_cluster(words)
     if not words:
         raise UsageError("no node is named", hint="say for example `4 5` or `4-6`")
@@ -67,6 +67,6 @@ def read_nodes(word: str) -> frozenset[int]:
 
 
 def show_phase(message: Message) -> None:
-    """Tell the person at the terminal how far a node is."""
+    """Tell the user when a node is up."""
     if message.get("is") == "phase" and message.get("phase") == "ready":
         talk(f"node{message.get('node')} is up")

@@ -17,7 +17,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Crash the nodes; return when nothing of them is left."""
+    """Crash the nodes; return when all their processes have ended."""
     cluster, nodes = split_cluster(args.words)
     crashed = crash_nodes(choose_running(cluster), nodes)
     if args.json:

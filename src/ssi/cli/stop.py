@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Stop the cluster or the nodes; return when nothing of them is left."""
+    """Stop the cluster or the nodes; return when all their processes have ended."""
     if args.timeout and not re.fullmatch("[0-9]{1,4}", args.timeout):
         raise UsageError(f"{args.timeout!r} is not a number of seconds")
     cluster, words = take_cluster(args.words)
@@ -59,7 +59,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | None) -> list[int]:
-    """Stop some nodes; return those that had to be killed."""
+    """Stop some nodes; return the nodes that had to be killed."""
     killed = []
     for node in nodes:
         others = [other for other in list_ready(place) if other not in nodes]
@@ -74,7 +74,7 @@ def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | N
             killed.append(node)
         elif status:
             raise SsiError(f"node{node} has not been stopped", hint="`ssi rm` kills a node")
-        # One that has left may still be about to switch itself off.
+        # A node that has left may not have powered off yet.
         with contextlib.suppress(NodeLost):
             ask(place, {"do": "rm", "nodes": [node]})
     return killed

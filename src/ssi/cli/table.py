@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rows as a table for people. Apart, as rich takes longer to load than most verbs to run."""
+"""Tables for users. A separate module: rich takes longer to load than most verbs take to run."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def print_table(
 ) -> None:  # fmt: skip
     """Print `rows`, the columns being the keys of `headings`, in their order.
 
-    Those of `numbers` are flush right. With `cut`, what a terminal has no room for in the last one
-    is left out.
+    The columns in `numbers` are right-aligned. With `cut`, the last column is truncated to fit
+    the terminal.
     """
     if cut and sys.stdout.isatty():
         rows = _cut_last(rows, headings, Console().width)
@@ -45,8 +45,8 @@ def print_table(
         table.add_column(heading, justify="right" if key in numbers else "left")
     for row in rows:
         table.add_row(*(row[key] for key in headings))
-    # A table that wraps is no table: off a terminal, and for a long list of nodes, it is as wide as
-    # it must be. What is in brackets or between colons is only text.
+    # Rows must not wrap: off a terminal, and for a long list of nodes, the table is as wide as its
+    # contents. rich must not interpret text in brackets or between colons.
     width = max(80, Console().width, _width(rows, headings))
     console = Console(highlight=False, markup=False, emoji=False, width=width)
     with console.capture() as printed:

@@ -15,7 +15,7 @@ from ssi.common.errors import UsageError
 from ssi.host.paths import IS_PACKAGE, TOP
 
 PASSED_ON = ("HOME", "XDG_CACHE_HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME")
-"""Say where the cluster is. A tmux window has the environment of its server instead of ours."""
+"""These variables locate the cluster. A tmux window inherits the tmux server's environment."""
 
 FAILS_WITHIN_S = 0.3
 """An xterm that finds no display has ended by then."""
@@ -64,7 +64,7 @@ def tmux_argv(cluster: int, node: int) -> list[str]:
 
 
 def open_windows(cluster: int, nodes: Iterable[int], choice: str) -> None:
-    """Open a window for each of `nodes`. What goes wrong is told, and is no error."""
+    """Open a window for each of `nodes`. A failure is printed, not raised."""
     kind = _choose(choice)
     if kind is None:
         return
@@ -76,7 +76,7 @@ def open_windows(cluster: int, nodes: Iterable[int], choice: str) -> None:
 
 
 def _open_xterm(cluster: int, node: int) -> str | None:
-    # Its own session, and nothing of ours: it outlives this command and ends with the console.
+    # xterm gets its own session and streams, to outlive this command and end with the console.
     try:
         process = subprocess.Popen(
             xterm_argv(cluster, node), start_new_session=True, cwd="/", stdin=subprocess.DEVNULL,

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: LGPL-2.1-or-later
-"""What every part speaks: errors, node numbers, the wire."""
+"""Code that host and nodes share: errors, node numbers, the wire format."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The addresses of the virtual network: everything follows from a node's number.
 
-They are 192.168.50.0/24, and for IPv6 a unique local network (RFC 4193), in which the last part
-looks as it does in IPv4.
+The IPv4 network is 192.168.50.0/24. The IPv6 network is unique local (RFC 4193); the last part of
+an address is written as in IPv4.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ GATEWAY = "192.168.50.254"
 GATEWAY_MAC = "02:00:00:00:00:fe"
 
 CLUSTER_ADDRESS = "192.168.50.200"
-"""The whole cluster's, unless `ssi start --address` says another."""
+"""The default cluster address; `ssi start --address` overrides the default."""
 
 CLUSTER_GATEWAY = "192.168.50.253"
 CLUSTER_GATEWAY6 = "fe80::253"
 CLUSTER_GATEWAY_MAC = "02:00:00:00:00:fd"
-"""The way out of what has the cluster's address."""
+"""The gateway for packets from a cluster address."""
 
 NAME_SERVER = GATEWAY
 """The uplink answers there for the host's resolver (DNS over UDP)."""
@@ -35,31 +35,31 @@ MULTICAST = "239.192.50.1"
 """Of the administratively scoped block (RFC 2365), for corosync's udp transport."""
 
 MTU = 32000
-"""Large frames are what carries: no segmentation offload crosses a socket pair, so every frame is a
+"""Throughput needs large frames: no segmentation offload crosses a socket pair, so every frame is a
 full trip through both kernels. 32000 bytes and the kernel's own headers just fit an allocation of
 32 KiB, the largest that Linux still tries hard to find when memory is tight."""
 
 
 def is_ipv6(address: str) -> bool:
-    """Tell of which kind an address is."""
+    """Tell whether `address` is an IPv6 address."""
     return ":" in address
 
 
 def pack(address: str) -> bytes:
     """Return an address as it is in a packet; raises OSError."""
-    import socket  # noqa: PLC0415 - a node's start waits for this module, and has no use for that
+    import socket  # noqa: PLC0415 - a node's start waits for this module, and needs no socket
 
     return socket.inet_pton(socket.AF_INET6 if is_ipv6(address) else socket.AF_INET, address)
 
 
 def is_cluster_address(text: str) -> bool:
-    """Tell whether a cluster can have that as an address of its own."""
+    """Tell whether `text` is valid as a cluster address."""
     matched = re.fullmatch(rf"(?:192\.168\.50\.|{NETWORK6})([12][0-9]{{2}})", text, re.ASCII)
     return matched is not None and 128 <= int(matched[1]) <= 252
 
 
 def parse_cluster_address(text: str) -> str:
-    """Return `text` if a cluster can have it as its address, or raise UsageError."""
+    """Return `text` if valid as a cluster address, or raise UsageError."""
     if not is_cluster_address(text):
         raise UsageError(
             f"{text!r} cannot be the cluster's address",
@@ -75,7 +75,7 @@ def node_address(node: int, *, ipv6: bool = False) -> str:
 
 
 def node_mac(node: int) -> str:
-    """Return the MAC address of `node`; the switch lets it send from no other."""
+    """Return the MAC address of `node`; the switch accepts no other source from that node."""
     return f"02:00:00:00:00:{node:02x}"
 
 
@@ -87,8 +87,8 @@ def node_name(node: int) -> str:
 def wire_argument(node: int, fd: int) -> str:
     """Return the word for a UML kernel's command line that makes `fd` its interface vec0.
 
-    depth: 64 is the most the driver takes without complaint.  gro=0: it only makes receive buffers
-    64 KiB large, for frames that cannot come here.  Not vec=0: without its queue the driver throws
-    away what the socket does not take at once.
+    depth: 64 is the most the driver takes without complaint.  gro=0: GRO only enlarges receive
+    buffers to 64 KiB, for frames that cannot arrive here.  Not vec=0: without its queue the driver
+    drops frames that the socket does not accept at once.
     """
     return f"vec0:transport=fd,fd={fd},depth=64,gro=0,mtu={MTU},mac={node_mac(node)}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Waiting for a condition that somebody else's action makes true."""
+"""Waiting for a condition that another task makes true."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from collections.abc import Callable
 
 
 class Changes:
-    """Those who wait look again each time `tell` is called."""
+    """Waiting tasks recheck their conditions each time `tell` is called."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
 
     def tell(self) -> None:
-        """Something has changed."""
+        """Wake all waiting tasks."""
         self._event.set()
         self._event = asyncio.Event()
 
     async def wait_for(self, true: Callable[[], bool]) -> None:
-        """Wait until `true()` holds; it is asked now and after every change."""
+        """Wait until `true()` holds; check the condition now and after every change."""
         while not true():
             await self.wait()
 

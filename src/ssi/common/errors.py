@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: LGPL-2.1-or-later
-"""Errors a person is expected to meet: what happened, on which object, and the remedy.
+"""Expected errors: each names the failure, its object and the remedy.
 
-Libraries raise these; only `ssi.cli.main` prints one and exits with its status. Anything else that
-escapes is a bug and keeps its traceback.
+Libraries raise these errors; only `ssi.cli.main` prints an error and exits with its status. Any
+other exception that escapes is a bug and keeps its traceback.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 class SsiError(Exception):
     """An expected failure. `hint` is the remedy, best a command to type.
 
-    `code` is its name on the wire, `exit_status` the status of a command that ends with it.
+    `code` is the error's name on the wire, `exit_status` the status of the failing command.
     """
 
     code = "failed"
@@ -23,7 +23,7 @@ class SsiError(Exception):
 
 
 class UsageError(SsiError):
-    """The command's words are off."""
+    """The command's arguments are invalid."""
 
     code = "usage"
     exit_status = 2
@@ -37,7 +37,7 @@ class NodeLost(SsiError):
 
 
 class TimedOut(SsiError):
-    """A deadline passed; 124 as timeout(1) has it."""
+    """A deadline passed; the status is 124, as with timeout(1)."""
 
     code = "timeout"
     exit_status = 124
@@ -50,7 +50,7 @@ class BuildError(SsiError):
 
 
 class ProtocolError(SsiError):
-    """What arrived on a socket is not a message of the protocol."""
+    """The data received on a socket is not a message of the protocol."""
 
     code = "protocol"
 

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files as a stream: one end sends them, the other makes them anew (`ssi cp`).
+"""Files as a stream: the sender packs the files, the receiver recreates them (`ssi cp`).
 
-The host imports this module. A node gets its text and runs it by the root's own Python, as the root
-may be older than this host's ssi: so it imports nothing but the standard library.
+The host imports this module. A node receives the source and runs it with the root's Python, as the
+root may be older than this host's ssi. The module therefore imports only the standard library.
 
-The stream is a tar archive. Each file is written under another name and gets the right one when it
-is whole: after an interrupted copy there is the old file or the new one, and never a half.
+The stream is a tar archive. The receiver writes each file under a temporary name and renames the
+complete file: an interrupted copy leaves the old file or the new file, never a partial file.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ TIMES = "SSI.times"
 
 PARTIAL = ".ssi-cp-"
 MODE = 0o1777
-"""A copy belongs to the one who copies: bits that give an owner's rights to others are left out."""
+"""A copy belongs to the copying user, so the set-user-ID and set-group-ID bits are dropped."""
 
 
 class CopyError(Exception):
@@ -34,7 +34,7 @@ class CopyError(Exception):
 
 
 class Copy:
-    """One copy; what it cannot do is said, and the rest is done."""
+    """One copy operation, which reports each file that fails and copies the rest."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -48,7 +48,7 @@ class Copy:
         sys.stderr.write(f"{self._name}: {path}: {reason}\n")
         self.failed = True
 
-    # -- the end that has the files ------------------------------------------------------------
+    # -- the sender ----------------------------------------------------------------------------
 
     def send(self, paths: Sequence[str], stream: IO[bytes], *, recursive: bool) -> None:
         """Write `paths` to `stream`, each by its last name."""
@@ -57,7 +57,7 @@ class Copy:
         ) as archive:
             for path in paths:
                 try:
-                    # `.` has no name of its own; a link that is named means what it leads to.
+                    # `.` has no name of its own; a link given as an argument is followed.
                     name = Path(path).name.strip(".") and Path(path).name
                     target = Path(path).resolve(strict=True)
                     if target.is_dir() and not recursive:
@@ -97,10 +97,10 @@ class Copy:
                 # The stream is in the midst of this file: the other end must not go on.
                 raise CopyError(f"{path}: it changed while it was read ({error})") from error
 
-    # -- the end that gets them ----------------------------------------------------------------
+    # -- the receiver --------------------------------------------------------------------------
 
     def receive(self, stream: IO[bytes], target: str, *, several: bool) -> None:
-        """Make what comes in `stream`: below `target` if that is a folder, else as `target`."""
+        """Unpack `stream`: below `target` if that is a folder, else as `target`."""
         inside = Path(target).is_dir()
         if not inside and (several or target.endswith("/")):
             raise CopyError(f"{target}: there is no such folder")
@@ -116,7 +116,7 @@ class Copy:
         except (tarfile.TarError, EOFError) as error:
             raise CopyError(f"the copy was interrupted ({error})") from error
         finally:
-            # At last: what is made in a folder changes its time, and may need the right to write.
+            # Folders last: creating a file changes the folder's time, and needs write permission.
             for path, member in reversed(folders):
                 with contextlib.suppress(OSError):
                     _settle(path, member)
@@ -167,12 +167,12 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, partial: Path) -> 
 
 
 def _is_folder(path: Path) -> bool:
-    """Tell whether `path` itself is a folder. A link to one is not: it may lead anywhere."""
+    """Tell whether `path` itself is a folder, and not a link, which may lead anywhere."""
     return path.is_dir() and not path.is_symlink()
 
 
 def _place(name: str, target: Path, *, inside: bool) -> Path:
-    """Return where a member belongs; raise CopyError if that would be elsewhere."""
+    """Return the path for a tar member; raise CopyError for a path outside `target`."""
     first, *others = name.split("/")
     if {"", ".", ".."} & {first, *others}:
         raise CopyError(f"{name!r} is no name that was asked for")
@@ -193,7 +193,7 @@ def _settle(path: Path, member: tarfile.TarInfo) -> None:
 
 
 def _end(number: int, _: object) -> NoReturn:
-    raise SystemExit(128 + number)  # by all `finally`s
+    raise SystemExit(128 + number)  # runs all `finally` clauses
 
 
 def main(how: str, name: str, *paths: str) -> int:

@@ -36,7 +36,7 @@ _FIELDS = struct.Struct("<IIII")  # version, strings in argv, strings in the env
 
 
 class Reply(enum.IntEnum):
-    """What a frame from the daemon is."""
+    """The kinds of frames from ssid."""
 
     ACCEPTED = 0
     STDOUT = 1
@@ -47,7 +47,7 @@ class Reply(enum.IntEnum):
 
 
 class Given(enum.IntEnum):
-    """What a frame to the daemon is."""
+    """The kinds of frames to ssid."""
 
     STDIN = 1
     END_OF_STDIN = 3
@@ -57,7 +57,7 @@ class Given(enum.IntEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Call:
-    """What a program asks for: itself, as the kernel would start it."""
+    """A program's request: its own arguments, environment, working folder and umask."""
 
     argv: tuple[str, ...]
     environment: dict[str, str]

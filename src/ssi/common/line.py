@@ -27,7 +27,7 @@ class Line:
         """Bytes of the message that was received last."""
 
     def post(self, message: Mapping[str, object]) -> None:
-        """Send `message` without waiting; for small ones that are few."""
+        """Send `message` without waiting; for small, infrequent messages."""
         if not self._writer.is_closing():
             self._writer.write(wire.encode(message))
 
@@ -54,10 +54,10 @@ class Line:
             return b""
 
     async def receive(self) -> wire.Message | None:
-        """Return the next message, None at the end; raise ProtocolError for what is none."""
+        """Return the next message, None at the end; raise ProtocolError for an invalid line."""
         try:
             line = b"\n"
-            while line == b"\n":  # a restarted daemon ends its predecessor's last line with one
+            while line == b"\n":  # a restarted ssid terminates its predecessor's last line
                 line = await self._reader.readuntil(b"\n")
         except (asyncio.IncompleteReadError, ConnectionError, OSError):
             return None
@@ -68,7 +68,7 @@ class Line:
         return wire.decode(line)
 
     async def messages(self) -> AsyncIterator[wire.Message]:
-        """Yield messages until the end. What is none is logged and left out."""
+        """Yield messages until the end; log and skip invalid lines."""
         while True:
             try:
                 message = await self.receive()
@@ -80,12 +80,12 @@ class Line:
             yield message
 
     async def close(self) -> None:
-        """Close the connection; what was sent still arrives.
+        """Close the connection; sent data still arrives.
 
-        A Unix socket that is closed with something unread in it is reset, and its peer then loses
-        our last words; so read to the end of his first.
+        The kernel resets a Unix socket that is closed with unread data, and the peer then loses our
+        last messages; so read the peer's data to the end first.
         """
-        # Whoever was receiving and has just been cancelled lets go of the reader in this turn.
+        # Let a receiving task that has just been cancelled release the reader.
         await asyncio.sleep(0)
         with contextlib.suppress(OSError, TimeoutError):
             self._writer.write_eof()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One line of a log. Nodes and host write the same, so that all logs can be merged in order."""
+"""One line of a log. Nodes and host use one format, so that all logs can be merged in order."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HOST = 0
 """In place of a node's number."""
 
 MAX_TEXT = 900
-"""Characters. A line then fits into PIPE_BUF, so that a pipe takes all of it or nothing."""
+"""Characters. A line then fits into PIPE_BUF, so that a write to a pipe is atomic."""
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -28,7 +28,7 @@ _LINE = re.compile(
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class LogLine:
-    """What was said when, by whom, and in which view of the cluster (0 before there is one)."""
+    """A log message with its time, node, source and view number (0 before the first view)."""
 
     time_us: int
     """Microseconds since the epoch."""
@@ -39,13 +39,13 @@ class LogLine:
     text: str
 
     def __str__(self) -> str:
-        """Return it as parse_line reads it, without a newline."""
+        """Return the line in the format of parse_line, without a newline."""
         name = f"node{self.node}" if self.node else "host"
         return f"{render_time(self.time_us)} {name} view{self.view} {self.source}: {self.text}"
 
 
 def render_time(time_us: int) -> str:
-    """Return a time as logs have it."""
+    """Return a time in the format of the logs."""
     return f"{(EPOCH + timedelta(microseconds=time_us)).isoformat('T', 'microseconds')[:-6]}Z"
 
 
@@ -55,7 +55,7 @@ def now_us() -> int:
 
 
 def parse_line(text: str) -> LogLine | None:
-    """Return the line in `text`, None if it is none."""
+    """Return the log line in `text`, None if `text` is malformed."""
     found = _LINE.fullmatch(text)
     if not found:
         return None

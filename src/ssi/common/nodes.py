@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Node numbers and sets of them: parsing what people type, folding what they read."""
+"""Node numbers and node sets: parsing user input, and folding sets into ranges for output."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ MAX_NODE = 127
 """PIDs have 22 bits, 15 of them local to a node, so nodes have seven: 1..127."""
 
 NodeNumber = Annotated[int, range(1, MAX_NODE + 1)]
-"""The type of a field that is one (ssi.common.wire)."""
+"""The type of a field that holds a node number (ssi.common.wire)."""
 
 
 def parse_node(text: str) -> int:

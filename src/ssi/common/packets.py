@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a command that runs in a node and its client say to each other: packets of plain bytes.
+"""The protocol between a command in a node and its client: packets of plain bytes.
 
 A packet is a head and up to MAX_DATA bytes. Between client and supervisor the connection carries
-one command's packets, between supervisor and node a serial line carries those of all. A line may be
-joined in the midst of a packet, as by a node daemon that was started again: both ends then agree on
-a mark that has never been sent, and leave out what comes before it.
+one command's packets; between supervisor and node a serial line carries all commands' packets. A
+reader such as a restarted ssid may join the line in the middle of a packet: both ends then agree on
+a mark that has never been sent, and skip the bytes before the mark.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ _NUMBERS = struct.Struct("<HH")
 
 
 class Kind(enum.IntEnum):
-    """What a packet is."""
+    """The kinds of packets."""
 
     WORDS = 1
     """A part of the command's words, each of which ends with a NUL."""
     RUN = 2
-    """Run what the words before say; how is an object of JSON."""
+    """Run the command of the preceding WORDS; the data is a JSON object of options."""
     STDIN = 3
-    """Input; none is the end of it."""
+    """Input; an empty packet means end of file."""
     STDOUT = 4
     STDERR = 5
     CREDIT = 6
@@ -54,7 +54,7 @@ class Kind(enum.IntEnum):
     ENDED = 9
     """The last packet: how the command has ended, as an object of JSON."""
     NOTICE = 10
-    """What has happened to the cluster, as an object of JSON with a text; only clients are told."""
+    """A notice about the cluster, as a JSON object with a text; sent only to clients."""
 
 
 class Packet(NamedTuple):
@@ -65,7 +65,7 @@ class Packet(NamedTuple):
     data: bytes
 
     def encode(self) -> bytes:
-        """Return the packet as it travels."""
+        """Return the packet in its wire format."""
         return _HEAD.pack(_MAGIC, self.kind, self.number, len(self.data)) + self.data
 
 
@@ -82,12 +82,12 @@ class Parser:
         return bool(self._awaited)
 
     def skip_to(self, mark: bytes) -> None:
-        """Leave out all that comes up to `mark`."""
+        """Skip all input up to `mark`."""
         self._data.clear()
         self._awaited = mark
 
     def feed(self, data: bytes) -> list[Packet]:
-        """Return the packets that `data` completes; raise ProtocolError for what is none."""
+        """Return the packets that `data` completes; raise ProtocolError for invalid data."""
         self._data += data
         if self._awaited:
             found = self._data.find(self._awaited)
@@ -118,15 +118,15 @@ _KINDS = frozenset(Kind)
 class Used:
     """How many bytes of a stream the receiver has used and not given credit for yet.
 
-    It gives it for a quarter of the window at a time: in a virtual node each message costs as much
-    as copying a hundred KB.
+    The receiver gives credit for a quarter of the window at a time: in a virtual node each message
+    costs as much as copying a hundred KB.
     """
 
     def __init__(self) -> None:
         self._count = 0
 
     def add(self, count: int) -> int:
-        """Count `count` bytes as used; return for how many there is credit now, mostly none."""
+        """Count `count` bytes as used; return the credit to give now, usually 0."""
         self._count += count
         if self._count < WINDOW // 4:
             return 0

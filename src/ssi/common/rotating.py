@@ -13,7 +13,7 @@ def older(path: Path) -> Path:
 
 
 def append(path: Path, text: str, limit: int) -> None:
-    """Append `text` to the log at `path`; one that is full becomes the older part before."""
+    """Append `text` to the log at `path`; rotate a full log first."""
     data = text.encode(errors="backslashreplace")
     with contextlib.suppress(FileNotFoundError):
         if path.stat().st_size + len(data) > limit:

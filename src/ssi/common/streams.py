@@ -2,7 +2,7 @@
 """The bytes of a command that runs elsewhere: chunks one way, credit the other.
 
 Without credit a reader that sleeps would make the line fill up, and a request to fence would wait
-behind somebody's `cat`.
+behind a user's `cat`.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Reading what others append to a file."""
+"""Reading the lines that other processes append to a file."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from io import FileIO
 from pathlib import Path
 
 MAX_LINE = 64 * 1024
-"""Bytes after which a line without an end is taken for one."""
+"""Bytes after which an unterminated line counts as complete."""
 
 
 class Tail:
-    """Reads a file's lines as they come, also after it was truncated or begun anew."""
+    """Reads a file's lines as they come, also after the file was truncated or replaced."""
 
     def __init__(self, path: Path, *, at_end: bool = False) -> None:
-        """With `at_end` only what comes from now on is read."""
+        """With `at_end`, skip the file's present contents."""
         self._path = path
         self._begun = b""
         self._file = self._open()
@@ -32,7 +32,7 @@ class Tail:
         try:
             return not os.path.samestat(os.fstat(file.fileno()), self._path.stat())
         except FileNotFoundError:
-            return False  # a new one may follow
+            return False  # a new file may follow
 
     def _read(self) -> bytes:
         self._file = self._file or self._open()
@@ -43,7 +43,7 @@ class Tail:
             self._begun = b""
         data = self._file.readall() or b""
         if self._is_replaced(self._file):
-            # Its writer may have added a last line before.
+            # The writer may have added a last line before replacing the file.
             data += self._file.readall() or b""
             self.close()
             self._file = self._open()
@@ -52,7 +52,7 @@ class Tail:
 
     def read_lines(self) -> list[str]:
         """Return the lines that have been ended since the last call."""
-        data = self._read()  # first, as it forgets a line that was truncated away
+        data = self._read()  # first, as _read discards a partial line after a truncation
         *lines, self._begun = (self._begun + data).split(b"\n")
         if len(self._begun) > MAX_LINE:
             lines.append(self._begun)

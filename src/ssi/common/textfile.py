@@ -17,7 +17,7 @@ _MARKS = (
 def decode_text(data: bytes) -> str:
     """Return the text of a file, in which every line ends with a newline character only.
 
-    Without a byte-order mark it is UTF-8. Bytes that are not (a Latin-1 comment, the name of an old
+    A file without a byte-order mark is UTF-8. Invalid bytes (a Latin-1 comment, the name of an old
     file) are kept: os.fsencode gives them back.
     """
     text = None

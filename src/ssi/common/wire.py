@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Messages as lines of JSON, read field by field into declared types.
 
-One message is one line, so a reader that comes in the middle (a daemon was restarted) is right
-again at the next newline. Bytes travel as base64. What is read here came from elsewhere: each
-getter checks the type and raises ProtocolError, and nothing else is ever used of a message.
+One message is one line, so a reader that starts in the middle (a restarted ssid) resynchronises at
+the next newline. Bytes travel as base64. Messages come from other processes: each getter checks the
+type and raises ProtocolError, and callers use only the checked fields of a message.
 
-Data classes are written as objects of their fields, and read by the types of these, unless they
-have a `dump` and a `load` of their own.
+A data class is written as an object of its fields, and read by the fields' types, unless the class
+has its own `dump` and `load`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ Natural = Annotated[int, range(2**63 + 1)]
 """The type of a field that is a number from 0 on."""
 
 Word = Annotated[int, range(2**32)]
-"""The type of one that has 32 bits."""
+"""The type of a field that is an unsigned 32-bit number."""
 
 
 def encode(message: object) -> bytes:
@@ -51,7 +51,7 @@ def encode(message: object) -> bytes:
 
 
 def _dump(value: Any) -> object:  # noqa: ANN401
-    """Return bytes, a data class or a set as what JSON knows."""
+    """Convert bytes, a data class or a set to a JSON type."""
     if isinstance(value, bytes):
         return put_bytes(value)
     if isinstance(value, frozenset):
@@ -146,7 +146,7 @@ _list_fields = functools.cache(functools.partial(get_type_hints, include_extras=
 
 
 def load(kind: type[T], message: Mapping[str, object]) -> T:
-    """Return the data class that `message` is."""
+    """Return `message` as an instance of the data class `kind`."""
     hints = _list_fields(kind).items()  # type: ignore[arg-type]
     try:
         return kind(**{key: get(message, key, hint) for key, hint in hints if key in message})
@@ -155,15 +155,15 @@ def load(kind: type[T], message: Mapping[str, object]) -> T:
 
 
 def get(message: Mapping[str, object], key: str, hint: Any) -> Any:  # noqa: ANN401
-    """Return what is in field `key`: a data class, say, or a list of them.
+    """Return the value of field `key`: a data class, say, or a list of data classes.
 
-    The type of a number says from where to where it may be: Annotated[int, range(1, 128)].
+    The type of a number gives the allowed range: Annotated[int, range(1, 128)].
     """
     origin, parts = get_origin(hint), get_args(hint)
     if origin is Annotated:
         return get_int(message, key, parts[1].start, parts[1].stop - 1)
     if origin in {types.UnionType, Union}:
-        # An object, or None: that may be written as an empty one.
+        # An object or None; None may be written as an empty object.
         return get(message, key, parts[0]) if message.get(key) else None
     if origin:
         return _get_several(message, key, origin, parts)
@@ -187,7 +187,7 @@ def _get_several(message: Mapping[str, object], key: str, kind: Any, hints: Any)
 
 
 def _load_key(text: str, hint: Any) -> Any:  # noqa: ANN401
-    """Return what was the key of a mapping: JSON has only texts."""
+    """Convert a mapping's key back to its type: JSON keys are always strings."""
     is_number = get_origin(hint) is Annotated and text.isdecimal()
     return get({text: int(text) if is_number else text}, text, hint)
 
@@ -201,7 +201,7 @@ def get_bytes(message: Mapping[str, object], key: str) -> bytes:
 
 
 _GETTERS = {float: get_number, bytes: get_bytes}
-"""Of types that JSON does not know as they are."""
+"""The getters for types that JSON does not represent directly."""
 
 
 def put_bytes(data: bytes) -> str:
@@ -215,7 +215,7 @@ def error_message(error: SsiError) -> Message:
 
 
 def raise_error(message: Mapping[str, object]) -> None:
-    """Raise the error that `message` is, if it is one."""
+    """Raise the error in `message`, if any."""
     if "error" not in message:
         return
     kind = WIRE_ERRORS.get(get_text(message, "error"), SsiError)

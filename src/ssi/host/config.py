@@ -25,7 +25,7 @@ OBSOLETE = {
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Config:
-    """What the file says, None where it says nothing. `notes` are for the user to read."""
+    """The file's settings, None where unset. `notes` are for the user to read."""
 
     kernel: Path | None = None
     ramdisk: Path | None = None
@@ -38,12 +38,12 @@ class Config:
 
 
 def default_path() -> Path:
-    """Return where the file is, if there is one."""
+    """Return the path of the configuration file, which need not exist."""
     return Path.home() / ".ssiuml" / "ssiuml.conf"
 
 
 def read_config(path: Path | None = None) -> Config:
-    """Return what the file at `path` says; one that does not exist says nothing."""
+    """Return the settings in the file at `path`; a missing file sets nothing."""
     path = path or default_path()
     try:
         text = read_text(path)
@@ -55,7 +55,7 @@ def read_config(path: Path | None = None) -> Config:
 
 
 def parse_config(text: str, path: Path) -> Config:
-    """Return what `text` says, or raise UsageError that names the line of `path`."""
+    """Return the settings in `text`, or raise UsageError that names the line of `path`."""
     values: dict[str, Any] = {}
     notes: list[str] = []
     for number, line in enumerate(split_lines(text), 1):
@@ -100,7 +100,7 @@ def _parse_path(value: str, base: Path, where: str) -> Path | None:
     if not value:
         return None
     if "$" in value or "`" in value:
-        # It looks like a shell's file and is none: what a shell would run or replace is refused.
+        # The file only looks like a shell script: refuse variable and command substitutions.
         raise UsageError(f"{where}: nothing but ~ is expanded", hint="write the path out")
     try:
         return base / Path(value).expanduser()

@@ -17,7 +17,7 @@ FICLONE = 0x40049409
 
 @contextlib.contextmanager
 def explain_full_disk(path: Path) -> Iterator[None]:
-    """Turn a full disk or quota into an error that names it."""
+    """Turn a full disk or quota into an error that names the disk."""
     try:
         yield
     except OSError as error:
@@ -75,7 +75,7 @@ def make_blank(path: Path, size: int) -> None:
 
 
 def lock_disk(path: Path) -> int | None:
-    """Lock the disk at `path`; return the descriptor that has the lock, None if others hold one.
+    """Lock the disk at `path`; return the lock's descriptor, None if the disk is locked already.
 
     A process that inherits the descriptor holds the lock, too, until it ends.
     """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this machine must have and allow for clusters to be built and run, with the remedies."""
+"""The host's requirements for building and running clusters, with the remedies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ssi.host.packages import Need, Package, read_packages
 from ssi.host.paths import SHIPPED, cache_dir, runtime_dir, state_dir
 
 NODE_MIB = 160
-"""Memory of a node, as `ssi start` gives it."""
+"""The default memory of a node in `ssi start`."""
 
 START_NODES = 3
 
@@ -29,7 +29,7 @@ BUILD_MIB = 4 * 1024
 """Sources, objects, packages and the finished images in the cache."""
 
 KEEP_MIB = 1536
-"""A cluster's root and swap, when the file system cannot share blocks with the cached one."""
+"""A cluster's root and swap, when the file system cannot share blocks with the cached image."""
 
 MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
 
@@ -51,7 +51,7 @@ class State(enum.Enum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Check:
-    """One requirement: what was found, and the remedy where it is not met."""
+    """One requirement, the finding, and the remedy if the requirement is not met."""
 
     name: str
     need: str

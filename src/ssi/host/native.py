@@ -42,7 +42,7 @@ def program(name: str) -> Path:
 def find_quick_compiler() -> str:
     """Return the compiler for programs that must begin at once.
 
-    Before main() glibc asks the processor what it can do. In a virtual machine the hypervisor
+    Before main() glibc queries the processor's features. In a virtual machine the hypervisor
     answers, in more than a millisecond for all questions; musl does not ask.
     """
     return "musl-gcc" if shutil.which("musl-gcc") else "cc"

@@ -17,11 +17,11 @@ FOR_SOURCES = frozenset({
     "python3-venv", "gcc", "libc6-dev", "make", "flex", "bison", "bc", "patch", "xz-utils",
     "ccache", "musl-tools",
 })  # fmt: skip
-"""A copy of ssi that brings its built files along needs none of these."""
+"""A copy of ssi that brings its built files along needs none of these packages."""
 
 
 class Need(enum.Enum):
-    """What a package is needed for."""
+    """The purpose of a package."""
 
     RUN = "run"
     BUILD = "build"
@@ -32,7 +32,7 @@ class Need(enum.Enum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Package:
-    """A package, how to see whether it is there, and why it is wanted."""
+    """A package, the file that shows its presence, and its purpose."""
 
     name: str
     sign: str
@@ -40,7 +40,7 @@ class Package:
     reason: str
 
     def find(self) -> str | None:
-        """Return where its program or file is, None when it is missing."""
+        """Return the path of the package's program or file, None if missing."""
         if not self.sign.startswith("/"):
             return shutil.which(self.sign)
         return next(iter(sorted(glob.glob(self.sign))), None)  # noqa: PTH207 - the pattern is absolute
@@ -57,7 +57,7 @@ def parse_packages(text: str) -> list[Package]:
 
 
 def read_packages(*, shipped: bool = False) -> list[Package]:
-    """Return the packages of our list; with `shipped`, those of a copy that compiles nothing."""
+    """Return the packages of our list; with `shipped`, omit the packages for compiling."""
     listed = parse_packages(LIST.read_text())
     return [one for one in listed if not (shipped and one.name in FOR_SOURCES)]
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where things are: the checkout or installation, the cache, the state and run-time folders."""
+"""The paths of the checkout or installation, the cache, the state and run-time folders."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ def _xdg(variable: str, default: str) -> Path:
 
 
 def cache_dir() -> Path:
-    """Build products: anything in it may be deleted and is made again."""
+    """Return the folder of build products; a build recreates any deleted file."""
     return _xdg("XDG_CACHE_HOME", ".cache") / "ssi"
 
 
 def state_dir() -> Path:
-    """What a cluster keeps between stop and start: its root, swap and logs."""
+    """Return the folder where clusters keep root, swap and logs between stop and start."""
     return _xdg("XDG_STATE_HOME", ".local/state") / "ssi"
 
 

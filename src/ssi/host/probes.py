@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Trying out what this machine's kernel lets an ordinary process do."""
+"""Probes for the features that the host's kernel allows an ordinary process."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _errno(result: int) -> int:
 
 
 def _filter_calls() -> int:
-    # A kernel that takes filters misses this one.
+    # A kernel that accepts filters fails on the null pointer with EFAULT.
     error = _errno(_libc.prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, None, 0, 0))
     return 0 if error == errno.EFAULT else error
 
@@ -37,7 +37,7 @@ def _be_traced() -> int:
 
 
 def _try_in_child(attempt: Callable[[], int]) -> str | None:
-    """Return what is wrong when a child process does `attempt`, which returns an errno."""
+    """Run `attempt`, which returns an errno, in a child process; return the error, if any."""
     pid = os.fork()
     if pid == 0:
         os._exit(attempt())
@@ -93,5 +93,5 @@ def try_command(*argv: str) -> str | None:
 
 
 def try_imports(*modules: str) -> str | None:
-    """Return which of `modules` Python cannot import, None when it can all."""
+    """Return which of `modules` Python cannot import, None when all imports succeed."""
     return try_command(sys.executable, "-c", f"import {', '.join(modules)}")

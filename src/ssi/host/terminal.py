@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The terminal of the person at the host."""
+"""The user's terminal on the host."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def raw_terminal() -> Iterator[bool]:
         return
     before = termios.tcgetattr(0)
     try:
-        # What was typed already is not lost.
+        # TCSADRAIN keeps input that was typed already.
         tty.setraw(0, termios.TCSADRAIN)
         yield True
     finally:

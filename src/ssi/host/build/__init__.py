@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Kernel, ramdisk and root: what is stale, why, and how it is made."""
+"""Kernel, ramdisk and root: finding stale images, explaining why, and building them."""

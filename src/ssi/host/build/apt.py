@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Debian's packages by an apt configuration of our own; the host's is read and left as it is."""
+"""Debian's packages through a private apt configuration; the host's configuration is only read."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Source:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Mirror:
-    """Where Debian's packages come from, and what their signatures are checked with."""
+    """A source of Debian's packages, with the key that verifies their signatures."""
 
     uri: str
     options: tuple[tuple[str, str], ...] = ()
@@ -151,7 +151,7 @@ def _is_debian(suite: str) -> bool:
 
 
 def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
-    """Return the mirror of Debian itself among `sources`; `given` is a wish for its URI."""
+    """Return the mirror of Debian itself among `sources`; the URI `given` overrides them."""
     if given:
         return Mirror(given)
     for source in sources:
@@ -224,7 +224,7 @@ class Apt:
         return run(Command([program, "-q", "-c", self._conf, *words], cwd=cwd))
 
     def update(self, suites: Sequence[str], report: Report) -> None:
-        """Fetch the lists of `suites`; those that the mirror lacks are left out."""
+        """Fetch the lists of `suites`; skip suites that the mirror lacks."""
         try:
             self._update(suites)
         except BuildError as error:
@@ -258,12 +258,12 @@ class Apt:
         return Package(name, fields["version"], int(fields["size"]), fields["sha256"])
 
     def download(self, package: Package, folder: Path) -> Path:
-        """Return the file of `package` in `folder`, downloading it unless it is there."""
+        """Return the file of `package` in `folder`; download the file if missing."""
         version = package.version.replace(":", "%3a")
         wanted = folder / f"{package.name}_{version}.deb"
         if wanted.exists():
             return wanted
-        # apt goes on with a file that it began in the same folder.
+        # apt resumes a partial download in the same folder.
         fetching = folder / "fetching"
         fetching.mkdir(parents=True, exist_ok=True)
         self._run("apt-get", "download", f"{package.name}={package.version}", cwd=fetching)

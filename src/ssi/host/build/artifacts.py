@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""All that can be built: the kernel, the ramdisk and the root, and what each is made from."""
+"""The artifacts that can be built (kernel, ramdisk and root) and their inputs."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ MADE = {
     "kernel": ("kernel",), "ramdisk": ("ramdisk",), "root": ("userland", "root"),
     "all": ("kernel", "userland", "root"),
 }  # fmt: skip
-"""What is made at a person's wish. By force the userland is, too: that is how newer packages get
-into a root."""
+"""The artifacts of each `ssi build` target. The userland is listed so that --force brings newer
+packages into a root."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Artifacts:
-    """What is built already."""
+    """The artifacts that are built already."""
 
     kernel: Path | None
     ramdisk: Path | None
@@ -46,7 +46,7 @@ class Artifacts:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class BuildStatus:
-    """One artifact, and why it would be built, if it would."""
+    """One artifact and, if stale, the reason."""
 
     name: str
     path: str
@@ -59,7 +59,7 @@ def _existing(path: Path) -> Path | None:
 
 
 def find_artifacts(suite: str = "trixie") -> Artifacts:
-    """Return what is built, fresh or not; takes no time."""
+    """Return the built artifacts, fresh or stale; takes no time."""
     images = cache_dir() / "images"
     return Artifacts(
         _existing(images / "kernel/linux"),
@@ -94,7 +94,7 @@ def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
 
 
 def _plan_software(options: BuildOptions, userland: Artifact) -> tuple[Artifact, Artifact]:
-    """Return the ramdisk and the root's own files; a package has those of the default root."""
+    """Return the ramdisk and the root's own files; a package ships both for the default root."""
     if SHIPPED.exists() and not options.recipe and options.suite == BuildOptions().suite:
         return (
             shipped_artifact("ramdisk", f"ramdisk/{options.suite}/ramdisk.zst"),
@@ -121,16 +121,16 @@ def is_current() -> bool:
 
 
 def build(what: str, options: BuildOptions, report: Report) -> None:
-    """Make `what` there is in MADE if it is stale, and all that it needs."""
+    """Build the stale artifacts of the target `what` in MADE, with their dependencies."""
     plan = _plan(options)
     if what != "kernel" and explain_stale(plan["userland"]):
-        find_mode()  # what this machine does not allow is said now, not after minutes
+        find_mode()  # report missing permissions now, not after minutes
     for name in MADE[what]:
         ensure(plan[name], report, force=options.force)
 
 
 def list_status(options: BuildOptions) -> list[BuildStatus]:
-    """Return what would be built, and why."""
+    """Return the status of each artifact."""
     rows = []
     for artifact in _plan(options).values():
         size = artifact.path.stat().st_blocks * 512 if artifact.path.exists() else 0

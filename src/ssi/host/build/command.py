@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Runs the tools a build needs: no shell, no survivors, errors that name what to install."""
+"""Runs the tools a build needs: no shell, no survivors, errors that name missing packages."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def require_tools(*names: str) -> None:
 
 
 def _end(process: subprocess.Popen[str]) -> None:
-    """End what is left of the group of `process`; first so that tools can clean up behind them."""
+    """End the process group of `process`; send SIGINT first, so that tools can clean up."""
     deadline = time.monotonic() + POLITE_S
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
@@ -63,7 +63,7 @@ def _end(process: subprocess.Popen[str]) -> None:
                 break
             process.poll()
             reap_group(process.pid)
-            time.sleep(0.01)  # the end of a group is told to nobody
+            time.sleep(0.01)  # the kernel does not report the end of a group
     process.wait()
 
 
@@ -95,14 +95,14 @@ class Command:
     stdin: Path = Path(os.devnull)
 
     def environment(self) -> dict[str, str]:
-        """Return the whole environment: ours, in English, with the changes wished for."""
+        """Return this process's environment with an English locale and the changes in `env`."""
         return {**os.environ, "LC_ALL": "C.UTF-8", "PATH": system_path(), **self.env}
 
 
 def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
-    """Run `command`, giving each line it prints to `hear`; return all that it printed.
+    """Run `command`, passing each line of output to `hear`; return the whole output.
 
-    Raises BuildError with its last lines when it fails.
+    Raises BuildError with the last lines of output when the command fails.
     """
     name = Path(command.argv[0]).name
     if "/" not in os.fspath(command.argv[0]):

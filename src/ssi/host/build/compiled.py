@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What of the root is compiled here: the commands, which are one program, and libssi."""
+"""The root's files that the host compiles: the commands, which are one program, and libssi."""
 
 from __future__ import annotations
 
@@ -26,25 +26,25 @@ COMMAND_NAMES = (
 )  # fmt: skip
 
 PYTHON_PACKAGE = "usr/lib/python3/dist-packages/ssi"
-"""Where Debian's Python looks for modules of any version of its."""
+"""The package's path in the folder that every version of Debian's Python searches."""
 
 HOMECOMING = "usr/lib/ssi/homecoming"
 
 RESTART = "usr/bin/restart"
 
 SET_USER_ID = frozenset({HOMECOMING, RESTART})
-"""Products that run as root, whoever starts them."""
+"""Products that run as root for every caller."""
 
 CRIU = "usr/lib/ssi/criu"
-"""All that is in this folder CRIU takes for its plugins."""
+"""CRIU loads all files in this folder as plugins."""
 
 NO_SYSLOG = "usr/lib/ssi/nosyslog.so"
-"""Of the ramdisk; in the root for who makes a ramdisk there."""
+"""A library for the ramdisk; the root has a copy for cluster_mkinitrd."""
 
 SHARED = ("-shared", "-fPIC", "-Wl,-z,defs", "-Wl,-z,relro,-z,now")
 
 STATIC = ("-static", "-Wl,-z,relro,-z,now")
-"""A loader and libraries to map would take most of a program's time, and it suits any root."""
+"""Dynamic loading would take most of a program's time, and a static program suits any root."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class Product:
     source: str
     flags: tuple[str, ...]
     is_quick: bool = False
-    """Whether it must begin at once, as people wait for it."""
+    """Whether the program must start quickly, because users wait."""
 
 
 PORTER_PARTS = sorted(
@@ -83,7 +83,7 @@ PRODUCTS = (
         (*SHARED, "-Wl,-soname,libssi.so.1",
          f"-Wl,--version-script={paths.NATIVE / 'libssi/libssi.map'}"),
     ),
-    # Static as well: with -lssi, as a person links it, it would need the C library of this host.
+    # Static as well: linked with -lssi, as a user would, dbdemo would need this host's C library.
     Product(
         "root/dbdemo/dbdemo", "dbdemo/dbdemo.c",
         ("-static", f"-I{paths.NATIVE / 'libssi'}", str(paths.NATIVE / "libssi/libssi.c")),
@@ -91,7 +91,7 @@ PRODUCTS = (
 )  # fmt: skip
 
 SOURCES = {"usr/include/ssi.h": "libssi/ssi.h", "root/dbdemo/dbdemo.c": "dbdemo/dbdemo.c"}
-"""What is in the root as it is here."""
+"""Files that are copied into the root unchanged."""
 
 GENERATED = {
     "usr/include/sys/cluster.h": """\
@@ -106,8 +106,8 @@ int migrate(int node);
 }
 
 CRIU_WITHOUT = f"{CRIU}.without"
-"""Libraries that CRIU is loaded without in a move: by their names it finds our
-preloaded code, which is loaded anyway. They and what they need are 15 of its 22 libraries."""
+"""Libraries that CRIU does not load in a move: their names link to our preloaded library, which is
+loaded anyway. With their dependencies, these libraries are 15 of CRIU's 22."""
 
 LINKS = {
     "usr/lib/libssi.so": "libssi.so.1",
@@ -125,7 +125,7 @@ FOLDERS = (
     "usr/include/sys", "usr/lib/python3", "usr/lib/python3/dist-packages", "root/dbdemo",
     CRIU_WITHOUT,
 )  # fmt: skip
-"""That a root may lack which has no compiler, or no Python modules but the standard library's."""
+"""Folders that may be missing in a root without a compiler or third-party Python modules."""
 
 
 def list_sources() -> list[Path]:

@@ -47,12 +47,12 @@ def make_link(path: str, goal: str) -> Entry:
 
 
 def make_file(path: str, read: Callable[[], bytes], *, executable: bool = False) -> Entry:
-    """Return an entry for a file, whose contents are read when it is written."""
+    """Return an entry for a file, whose contents are read when the archive is written."""
     return Entry(path, stat.S_IFREG | (0o755 if executable else 0o644), read)
 
 
 def make_character_device(path: str, major: int, minor: int, mode: int = 0o600) -> Entry:
-    """Return an entry for a device; nobody need be root for it."""
+    """Return an entry for a device; the caller need not be root."""
     return Entry(path, stat.S_IFCHR | mode, device=(major, minor))
 
 
@@ -61,7 +61,7 @@ def _pad(size: int) -> bytes:
 
 
 def render_entry(entry: Entry, inode: int) -> bytes:
-    """Return `entry` as it is in an archive."""
+    """Return `entry` in the archive's format."""
     name = entry.path.lstrip("/").encode() + b"\0"
     data = entry.read()
     if len(data) > MAX_SIZE:
@@ -75,7 +75,7 @@ def render_entry(entry: Entry, inode: int) -> bytes:
 
 
 def write_archive(entries: Iterable[Entry], sink: Sink) -> int:
-    """Write `entries` to `sink`, folders before what is in them; return the size."""
+    """Write `entries` to `sink`, folders before their contents; return the size."""
     size = 0
     inode = 0
     for inode, entry in enumerate(sorted(entries, key=lambda entry: entry.path.split("/")), 1):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Digests of what artifacts are made from."""
+"""Digests of the inputs of artifacts."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Runs a program in a userland that is unpacked for it, as its own Python and loader have to."""
+"""Runs a program in a temporarily unpacked userland, with that userland's Python and loader."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from ssi.host.build.plan import remove
 
 @contextlib.contextmanager
 def unpacked(userland: Path, root: Path) -> Iterator[Path]:
-    """Have the files of the tar `userland` in the folder `root` while inside."""
+    """Unpack the tar `userland` into the folder `root` for the duration of the block."""
     remove(root)
     root.mkdir()
     try:
-        # Only root may make devices, and one is needed.
+        # Only root may make devices, so a plain file replaces the one needed device, /dev/null.
         run(Command(["tar", "-xf", userland, "-C", root, "--exclude=./dev/*"]))
         (root / "dev/null").touch()
         yield root
@@ -27,6 +27,6 @@ def unpacked(userland: Path, root: Path) -> Iterator[Path]:
 
 
 def run_inside(root: Path, *words: str) -> str:
-    """Run a command whose root is the folder `root`; return all that it printed."""
+    """Run a command whose root is the folder `root`; return the command's output."""
     user = ["--user", "--map-root-user"] if os.getuid() else []
     return run(Command(["unshare", *user, f"--root={root}", *words]))

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Fills a root's disk, or renews our own files in it: a UML kernel, alone, unpacks tars there.
 
-So uids, devices and capabilities come out right without anybody being root on the host.
+The installer gets uids, devices and capabilities right without root's rights on the host.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ DONE = "installed"
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Installation:
-    """What the installer works with."""
+    """The installer's input files and target disk."""
 
     kernel: Path
     ramdisk: Path
@@ -36,7 +36,7 @@ class Installation:
     software: Path
     """A tar with our own files."""
     userland: Path | None = None
-    """A tar with the distribution's. None for a disk that is in use: only our own are renewed."""
+    """A tar with the distribution's files. None for a disk in use: only our files are renewed."""
 
 
 def installer_argv(wishes: Installation, folder: Path) -> list[str]:
@@ -60,7 +60,7 @@ def installer_argv(wishes: Installation, folder: Path) -> list[str]:
 
 
 class Outcome:
-    """What the installer has said so far; only what it says itself counts as success."""
+    """The installer's reports so far; only the installer's own report counts as success."""
 
     def __init__(self, hear: Callable[[str], None]) -> None:
         self._hear = hear
@@ -68,7 +68,7 @@ class Outcome:
         self.trouble = ""
 
     def take(self, notification: Notification) -> None:
-        """Take what the installer's kernel notified."""
+        """Record a notification from the installer's kernel."""
         if notification.kind in {Kind.PANIC, Kind.HANG}:
             self.trouble = self.trouble or f"its kernel stopped: {notification.text}"
         elif notification.text == f"{PREFIX}{DONE}":
@@ -80,7 +80,7 @@ class Outcome:
 
 
 async def _run(wishes: Installation, folder: Path, log: Path, outcome: Outcome) -> str:
-    """Run the installer; return what went wrong with the process itself, or nothing."""
+    """Run the installer; return the failure of the process itself, or an empty string."""
     become_subreaper()
     notify = NotifySocket(folder / "notify")
     notify.hear = outcome.take
@@ -93,7 +93,7 @@ async def _run(wishes: Installation, folder: Path, log: Path, outcome: Outcome) 
             return f"it was not ready within {DEADLINE_S:.0f} s"
         finally:
             await process.kill()
-        # Its last words may still be in the socket.
+        # The installer's last notifications may still be in the socket.
         await asyncio.sleep(0)
     return ""
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The kernel's configuration: fragments that say what is wanted, and whether it came true."""
+"""The kernel's configuration: merging the fragments, and checking that Kconfig accepted them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ UNSET = re.compile(r"# (CONFIG_\w+) is not set")
 
 
 def parse_config(text: str) -> dict[str, str]:
-    """Return the options in `text`, a fragment or a .config; one that is not set is ``n``."""
+    """Return the options in `text`, a fragment or a .config; an unset option is ``n``."""
     options = {}
     for line in text.splitlines():
         if matched := SET.fullmatch(line.strip()):
@@ -34,7 +34,7 @@ def list_fragments() -> list[Path]:
 
 
 def merge_fragments(fragments: Iterable[Path]) -> dict[str, str]:
-    """Return what all `fragments` want; two that want different things are an error."""
+    """Return the options of all `fragments`; conflicting values are an error."""
     merged: dict[str, str] = {}
     origin: dict[str, str] = {}
     for path in fragments:

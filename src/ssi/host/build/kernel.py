@@ -19,10 +19,10 @@ from ssi.host.paths import TOP
 TOOLS = ("make", "gcc", "ld", "ar", "strip", "flex", "bison", "bc", "perl", "patch")
 
 OBJECTS = 930
-"""How many objects a whole build compiles, until one has been counted."""
+"""The number of objects in a whole build, until a build has counted them."""
 
 TIMESTAMP = "Thu Jan  1 00:00:00 UTC 1970"
-"""In the kernel's banner: two builds of the same are the same, and ccache hits."""
+"""For the kernel's banner: builds of the same sources are identical, and ccache hits."""
 
 NOT_KERNEL = frozenset({"scripts", "tools", "Documentation"})
 """Folders whose objects are for the build itself."""
@@ -57,7 +57,7 @@ def _configure(tree: Path) -> None:
     run(_make(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig"))
     kconfig.check_survival(wanted, config)
     if times and config.read_bytes() == before:
-        # make goes by times: what has not changed must not look new.
+        # make compares times: an unchanged .config must not look new.
         os.utime(config, ns=(times.st_atime_ns, times.st_mtime_ns))
 
 
@@ -94,7 +94,7 @@ def _strip(linux: Path, target: Path) -> Path:
 
 
 def kernel_artifact(options: BuildOptions) -> Artifact:
-    """Return the kernel as `options` want it."""
+    """Return the kernel's artifact for `options`."""
 
     def build(work: Path, report: Report) -> Path:
         require_tools(*TOOLS)

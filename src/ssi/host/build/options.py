@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a person may wish of a build, and what a build tells him on its way."""
+"""The options of a build, and its progress reports."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class BuildOptions:
-    """Wishes for a build; the defaults are what `ssi build all` makes."""
+    """The options of a build, with the defaults of `ssi build all`."""
 
     source: Path | None = None
     suite: str = "trixie"
@@ -19,13 +19,13 @@ class BuildOptions:
 
 
 class Report:
-    """Hears of the progress of a build; this one says nothing of it."""
+    """Receives the progress of a build; this base class prints nothing."""
 
     def step(self, name: str) -> None:
-        """Hear that the step `name` begins, and so the one before has ended."""
+        """Report that the step `name` begins, and so the previous step has ended."""
 
     def progress(self, done: int, total: int) -> None:
-        """Hear how far the step is; `total` may be an estimate."""
+        """Report the step's progress; `total` may be an estimate."""
 
     def note(self, text: str) -> None:
-        """Hear something worth a line, such as why there is something to do."""
+        """Report a one-line note, such as the reason for a build."""

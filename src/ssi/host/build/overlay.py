@@ -24,7 +24,7 @@ COMMON_TREE = IMAGE / "rootfs/tree"
 
 
 def render_hosts() -> str:
-    """Return /etc/hosts: the nodes find each other by name without asking anybody."""
+    """Return /etc/hosts: the nodes resolve each other's names without a name server."""
     lines = ["127.0.0.1 localhost", "::1 localhost ip6-localhost"]
     lines += [f"{node_address(node)} {node_name(node)}" for node in range(1, MAX_NODE + 1)]
     return "\n".join(lines) + "\n"
@@ -50,7 +50,7 @@ def list_overlay(recipe: Recipe) -> Iterator[tuple[Path, str]]:
 
 
 def list_software() -> list[Path]:
-    """Return our Python: what makes a ramdisk, what is packed into one, what people import."""
+    """Return our Python files: the ramdisk's builder, the ramdisk's contents, and `ssi.api`."""
     ssi = TOP / "src/ssi"
     builder = [ssi / "host" / f"{name}.py" for name in BUILDER]
     return sorted([*builder, *own_sources(), ssi / "api.py", *list_files(IMAGE / "ramdisk")])

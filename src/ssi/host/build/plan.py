@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An artifact: a file, what it is made from, and how. It is made again when any input differs."""
+"""An artifact: a file, its inputs and its build function. A changed input causes a rebuild."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from ssi.host.build.options import Report
 from ssi.host.paths import cache_dir
 
 FORMAT = 1
-"""Of the record beside an artifact."""
+"""The version of the record beside an artifact."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Artifact:
     """A file in the cache.
 
-    `build` gets a folder of its own, in which what an interrupted build left is found again, and
-    returns the finished file in it. Artifacts in `needs` are made first.
+    `build` gets its own folder, which keeps the files of an interrupted build, and returns the
+    finished file in that folder. Artifacts in `needs` are made first.
     """
 
     name: str
@@ -35,7 +35,7 @@ class Artifact:
     build: Callable[[Path, Report], Path]
     needs: tuple[Artifact, ...] = ()
     final: bool = False
-    """Nothing is made from it, so that its contents need not be read (it may be large)."""
+    """No other artifact needs this file, so its possibly large contents need not be read."""
 
     @property
     def path(self) -> Path:
@@ -44,12 +44,12 @@ class Artifact:
 
     @property
     def record(self) -> Path:
-        """Where its inputs are noted."""
+        """The file that records the artifact's inputs."""
         return self.path.with_name(self.path.name + ".inputs.json")
 
     @property
     def work(self) -> Path:
-        """The folder it is built in."""
+        """The artifact's build folder."""
         return cache_dir() / "work" / self.file
 
     def all_inputs(self) -> dict[str, str]:
@@ -57,7 +57,7 @@ class Artifact:
         return {**self.inputs, **{need.name: need.contents() for need in self.needs}}
 
     def contents(self) -> str:
-        """Return the digest of the finished file, or of what it will be made from."""
+        """Return the digest of the finished file, or of the inputs if the file is stale."""
         inputs = self.all_inputs()
         record = _read_record(self)
         if record and self.path.exists() and record[0] == inputs:
@@ -66,7 +66,7 @@ class Artifact:
 
 
 def _read_record(artifact: Artifact) -> tuple[dict[str, str], str] | None:
-    """Return inputs and contents as noted beside `artifact`, None if we do not understand it."""
+    """Return inputs and contents from the record of `artifact`, None without a valid record."""
     with contextlib.suppress(OSError, ValueError):
         match json.loads(artifact.record.read_text()):
             case {"format": int(form), "inputs": dict(inputs), "contents": str(contents)}:
@@ -75,7 +75,7 @@ def _read_record(artifact: Artifact) -> tuple[dict[str, str], str] | None:
 
 
 def explain_stale(artifact: Artifact) -> str | None:
-    """Return why `artifact` has to be made, None if it is as it would be made now."""
+    """Return why `artifact` has to be made, None for a fresh artifact."""
     if not artifact.path.exists():
         return "not built yet"
     record = _read_record(artifact)
@@ -93,7 +93,7 @@ def explain_stale(artifact: Artifact) -> str | None:
 
 @contextlib.contextmanager
 def locked(name: str, report: Report) -> Iterator[None]:
-    """Hold the lock `name` of the cache; the kernel lets go of it when we end in any way."""
+    """Hold the cache's lock `name`; the kernel releases the lock however this process ends."""
     path = cache_dir() / "locks" / name.replace("/", "-")
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("w") as file:
@@ -107,7 +107,7 @@ def locked(name: str, report: Report) -> Iterator[None]:
 
 @contextlib.contextmanager
 def explain_disk(folder: Path) -> Iterator[None]:
-    """Turn what a disk may refuse into one line with the remedy."""
+    """Turn a full or unwritable disk into a one-line error with the remedy."""
     try:
         yield
     except OSError as error:
@@ -131,7 +131,7 @@ def full_disk(folder: Path) -> BuildError:
 
 
 def _publish(artifact: Artifact, built: Path) -> None:
-    """Put `built` where others see it: they see the old one or the new one, nothing between."""
+    """Move `built` into the cache atomically: readers see the old file or the new file."""
     artifact.path.parent.mkdir(parents=True, exist_ok=True)
     contents = "" if artifact.final else digest_file(built)
     record = {"format": FORMAT, "inputs": artifact.all_inputs(), "contents": contents}
@@ -144,14 +144,14 @@ def _publish(artifact: Artifact, built: Path) -> None:
 
 
 def ensure(artifact: Artifact, report: Report, *, force: bool = False) -> Path:
-    """Make `artifact`, and what it needs, if it is stale; return the finished file.
+    """Build `artifact` and its dependencies where stale; return the finished file.
 
-    `force` is for this one alone.
+    `force` does not apply to the dependencies.
     """
     for need in artifact.needs:
         ensure(need, report)
     with explain_disk(cache_dir()), locked(artifact.file, report):
-        # Asked only now: somebody else may have made it while we waited for the lock.
+        # Check under the lock: another process may have built the artifact meanwhile.
         reason = "as asked" if force else explain_stale(artifact)
         if reason:
             report.note(f"building {artifact.name}: {reason}")
@@ -170,7 +170,7 @@ def remove(path: Path) -> None:
 
 @contextlib.contextmanager
 def staged(path: Path) -> Iterator[Path]:
-    """Yield a name to make `path` under; it gets its own name only when all went well."""
+    """Yield a temporary name, which is renamed to `path` only if the block succeeds."""
     partial = path.with_name(path.name + ".partial")
     remove(partial)
     try:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The ramdisk: what a node runs from RAM, picked from the files of this system and our own.
+"""The ramdisk: the software that a node runs from RAM, picked from this system's files and ours.
 
-This system is the nodes' userland: there cluster_mkinitrd runs this, also for `ssi build`.
+This system is the nodes' userland: there cluster_mkinitrd runs this module, also for `ssi build`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ MANIFEST = IMAGE / "ramdisk/manifest.toml"
 TREE = IMAGE / "ramdisk/tree"
 SOURCES = TOP / "src/ssi"
 PACKAGES = ("node", "common")
-"""Of ours; the rest of `ssi` is for the host."""
+"""Our packages in the ramdisk; the rest of `ssi` is for the host."""
 
 OURS = "/usr/lib/ssi"
 NO_SYSLOG = f"{OURS}/nosyslog.so"
@@ -43,7 +43,7 @@ MERGED = ("bin/", "sbin/", "lib/", "lib64/")
 """Folders that are links into /usr."""
 
 LEVEL = 9
-"""Of compression: higher ones save one percent, and take more memory than a small node may have."""
+"""Higher compression levels save one percent, and take more memory than a small node may have."""
 
 BUILDER = ("__init__", "paths", "build/__init__", "build/cpio", "build/digest", "build/ramdisk")
 """Modules of the host's part that a ramdisk is made by."""
@@ -59,12 +59,12 @@ for name in names:
     importlib.import_module(name)
 print(*(path for each in sys.modules.values() if (path := getattr(each, "__file__", ""))))
 """
-"""Prints the files of the modules that are loaded when some are imported."""
+"""A script that imports the given modules and prints the files of all loaded modules."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Manifest:
-    """What of the root goes into the ramdisk."""
+    """The root's files that go into the ramdisk."""
 
     busybox: str
     programs: tuple[str, ...]
@@ -90,7 +90,7 @@ class Manifest:
 
 
 def check_kernel_version(text: str) -> str:
-    """Return `text` if it may be what `uname -r` says, else raise UsageError."""
+    """Return `text` if it has the format of `uname -r`, else raise UsageError."""
     if not KERNEL_VERSION.fullmatch(text):
         raise UsageError(f"{text!r} is no version of a kernel", hint="it is what `uname -r` says")
     return text
@@ -110,7 +110,7 @@ def own_sources() -> Iterator[Path]:
 
 
 class RamdiskBuilder:
-    """Collects the ramdisk's entries; the first to claim a path keeps it."""
+    """Collects the ramdisk's entries; the first entry for a path wins."""
 
     def __init__(self, manifest: Manifest) -> None:
         self._manifest = manifest
@@ -173,7 +173,7 @@ class RamdiskBuilder:
                 self._add_elf(path)
             elif not path.is_relative_to(SOURCES):
                 self._add_bytecode(path, f"{path}", f"{path}c")
-        # Ours come with their source, so that a traceback shows lines.
+        # Our modules come with their source, so that a traceback shows lines.
         for path in own_sources():
             target = f"{OURS}/{path.relative_to(SOURCES.parent)}"
             self._add(cpio.make_file(target, path.read_bytes))
@@ -203,7 +203,7 @@ class RamdiskBuilder:
             if not found:
                 raise BuildError(f"the userland has no library {pattern}")
             for path in found:
-                # Of libx.so.5 and what it leads to, libx.so.5.0.0, the short name is asked for.
+                # Programs load the link libx.so.5, not its target libx.so.5.0.0.
                 if path.name.count(".") <= 2:
                     self._add_elf(path)
         for path in list_libraries(self._elf):
@@ -214,7 +214,7 @@ class RamdiskBuilder:
             self._add(cpio.make_link(path, goal))
         for path in self._manifest.folders:
             self._add(cpio.make_folder(path, 0o1777 if path == "/tmp" else 0o755))
-        # The kernel opens the console before anything can have made it.
+        # The kernel opens /dev/console before any program can create the device.
         self._add(cpio.make_character_device("/dev/console", 5, 1))
         self._add(cpio.make_character_device("/dev/null", 1, 3, 0o666))
 
@@ -242,7 +242,7 @@ def _find_program(name: str) -> Path:
 
 def list_libraries(files: Iterable[Path]) -> list[Path]:
     """Return the libraries, and the loader, that programs and libraries need."""
-    # Its status tells nothing: a static program is an error to it.
+    # ldd's exit status is useless: ldd fails for a static program.
     done = subprocess.run(["ldd", *files], capture_output=True, text=True, check=False)
     if missing := re.findall(r"(\S+) => not found", done.stdout):
         raise BuildError(f"the userland has no library {missing[0]}")
@@ -252,7 +252,7 @@ def list_libraries(files: Iterable[Path]) -> list[Path]:
 def make_ramdisk_of_this_system(target: Path, kernel: str | None) -> int:
     """Make a ramdisk from the files of the running system; return the size before compression.
 
-    It says for which `kernel` it was made, if that is given.
+    The ramdisk records the version `kernel`, if given.
     """
     if kernel is not None:
         check_kernel_version(kernel)

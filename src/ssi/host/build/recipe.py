@@ -19,7 +19,7 @@ LISTS = ("stable", "cluster", "comfort", "leave_out", "keep", "least")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Recipe:
-    """A recipe's folder and what its recipe.toml says."""
+    """A recipe's folder and the settings of its recipe.toml."""
 
     folder: Path
     name: str
@@ -38,16 +38,16 @@ class Recipe:
 
     @property
     def customize(self) -> Path:
-        """The program that completes it."""
+        """The program that completes the userland."""
         return self.folder / "customize"
 
     @property
     def tree(self) -> Path:
-        """The files that are put over it."""
+        """The files that are copied over the userland."""
         return self.folder / "tree"
 
     def packages(self, include: tuple[str, ...]) -> list[str]:
-        """Return the packages to install, with those a person wants besides."""
+        """Return the packages to install, with the user's additions in `include`."""
         return sorted({*self.cluster, *self.comfort, *include})
 
 

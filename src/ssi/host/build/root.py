@@ -16,7 +16,7 @@ from ssi.host.disk import make_blank
 from ssi.host.paths import NATIVE
 
 SIZE = 8 << 30
-"""What nodes see; the image takes what is written to it."""
+"""The size that nodes see; the sparse image takes room only for written data."""
 
 OWN = ("root.py", "installer.py")
 SOFTWARE = ("overlay.py", "compiled.py")
@@ -54,7 +54,7 @@ def root_artifact(
     userland: Artifact,
     software: Artifact,
 ) -> Artifact:
-    """Return the root as `options` want it."""
+    """Return the root's artifact for `options`."""
     own = Path(__file__).parent
     inputs = {name: digest_file(own / name) for name in OWN}
 

@@ -74,7 +74,7 @@ def read_patches() -> list[Path]:
 
 
 def source_inputs(source: Path | None) -> dict[str, str]:
-    """Return the digests of what the patched tree is made from."""
+    """Return the digests of the patched tree's inputs."""
     inputs = digest_files([PATCHES / "series", *read_patches()], TOP)
     if source is None:
         return {**inputs, **digest_files([SERIES], TOP), "source": "linux-source"}
@@ -144,7 +144,7 @@ def read_kernel_version(tree: Path) -> str:
 
 
 def prepare_tree(work: Path, source: Path | None, report: Report) -> Path:
-    """Return a patched tree in `work`; objects of an earlier build of the same tree are in it."""
+    """Return a patched tree in `work`, with the objects of an earlier build of the same tree."""
     origin = source or _fetch_package(work, report)
     inputs = source_inputs(source) | {"origin": os.fspath(origin)}
     key = digest_text("\n".join(f"{name}={inputs[name]}" for name in sorted(inputs)))

@@ -106,7 +106,7 @@ PHASES = (
     "installing remaining", "running --customize-hook", "cleaning package lists",
     "creating tarball", "success in",
 )  # fmt: skip
-"""What mmdebstrap prints on its way."""
+"""Fragments of mmdebstrap's progress messages."""
 
 
 @contextlib.contextmanager
@@ -153,7 +153,7 @@ def _bootstrap(
 
 
 def userland_artifact(options: BuildOptions) -> Artifact:
-    """Return the tar with the userland as `options` want it."""
+    """Return the artifact of the userland's tar for `options`."""
     recipe = read_recipe(options.recipe)
     for word in (options.suite, *options.include):
         if not WORD.fullmatch(word):
@@ -168,7 +168,7 @@ def userland_artifact(options: BuildOptions) -> Artifact:
         "leave_out": " ".join((*recipe.leave_out, "-", *recipe.keep)),
         "recipe": recipe.name,
     }
-    # The project's own recipe is the same one wherever `ssi` is installed: all share its image.
+    # The default recipe is the same wherever `ssi` is installed: all installations share its image.
     place = "" if recipe.folder == DEFAULT.resolve() else recipe.folder
     variant = digest_text(f"{place} {' '.join(sorted(set(options.include)))}")[:8]
 
@@ -176,7 +176,7 @@ def userland_artifact(options: BuildOptions) -> Artifact:
         report.step(f"install the packages of {recipe.name} {options.suite}")
         target = work / "userland.tar"
         with staged(target) as partial:
-            # Its name tells mmdebstrap nothing: the format is said.
+            # mmdebstrap ignores the temporary name's suffix, because --format is given.
             _bootstrap(recipe, options.suite, packages, work, partial, report)
         return target
 

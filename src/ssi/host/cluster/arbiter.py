@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who may mount, whose vote counts, and who dies in a split: the host decides, and this is how.
+"""The arbiter decides which nodes may mount, which nodes vote, and which nodes die in a split.
 
-corosync suspects, a kill confirms. The host runs every node, so it alone knows who lives, and no
-two nodes can hold different opinions about it. The rules, with their reasons, are in
-docs/decisions/quorum.md. Pure: it is told what happens and says what to do.
+corosync suspects a death, a kill confirms the death. The host runs every node, so only the host
+knows which nodes live, and no two nodes can disagree. The rules, with their reasons, are in
+docs/decisions/quorum.md. The arbiter does no I/O: the supervisor reports events and gets decisions.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import enum
 
 
 class Order(enum.Enum):
-    """What a node is told."""
+    """An order from the arbiter to a node."""
 
     ADMIT = "admit"  # start the locks and mount the root
     VOTE = "vote"  # take a vote now, before the root is mounted
@@ -24,7 +24,7 @@ class Verdict(enum.Enum):
 
     KILL = "kill"  # the victim
     WAIT = "wait"  # the other side of a split may say more soon
-    DEAD = "dead"  # the victim was, and what has its number now is new
+    DEAD = "dead"  # the victim died earlier, and a new node has its number
     LOSE = "lose"  # the requester is on the losing side of a split
 
 
@@ -34,17 +34,17 @@ class _Node:
     admitted: bool = False
     votes: bool = False
     condemned: bool = False
-    """It is being killed, and may write until that is confirmed."""
+    """The node is being killed, and may write until its death is confirmed."""
 
 
 class Arbiter:
-    """What is known of the living nodes of one cluster."""
+    """The state of the living nodes of one cluster."""
 
     def __init__(self) -> None:
         self._nodes: dict[int, _Node] = {}
 
     def started(self, node: int) -> None:
-        """A node's kernel was started; nothing is known of it yet."""
+        """Record that a node's kernel was started; the node has reported nothing yet."""
         self._nodes[node] = _Node()
 
     def died(self, node: int) -> None:
@@ -52,7 +52,7 @@ class Arbiter:
         self._nodes.pop(node, None)
 
     def condemned(self, node: int) -> None:
-        """`node` is being killed: it counts on no side of a split any more."""
+        """Record that `node` is being killed, and so counts on no side of a split."""
         if node in self._nodes:
             self._nodes[node].condemned = True
 
@@ -69,13 +69,13 @@ class Arbiter:
     def not_noticed(self, dead: int) -> frozenset[int]:
         """Return the voters who still see the dead node in their ring.
 
-        Until there are none it must not come back: its next life would be taken for the former
-        one, which they are about to have fenced.
+        The node must not restart while such voters exist: they would mistake the new boot for the
+        old boot, which they are about to have fenced.
         """
         return frozenset(n for n in self.voters - {dead} if dead in self._nodes[n].view)
 
     def standing_orders(self, node: int) -> list[Order]:
-        """Return what `node` was told so far, for a daemon that was restarted."""
+        """Return the orders that `node` has received so far, for a restarted ssid."""
         known = self._nodes.get(node, _Node())
         return [Order.VOTE] * known.votes + [Order.ADMIT] * known.admitted
 
@@ -86,15 +86,15 @@ class Arbiter:
 
     @property
     def expected_votes(self) -> int:
-        """The votes that the living nodes have together; 1 at least, as corosync wants it."""
+        """The votes that the living nodes have together; corosync requires at least 1."""
         return max(1, len(self.voters))
 
     def orders(self) -> list[tuple[int, Order]]:
-        """Return what has become due, each once.
+        """Return the orders that have become due, each once.
 
-        At any time one of the living is, or has been let, the first to mount (the founder). Every
-        other is admitted only while its ring contains one who has a vote; so joiners that see only
-        each other wait, however many they are.
+        At any time one living node, the founder, has mounted first or is allowed to. The arbiter
+        admits any other node only while its ring contains a voter; so joiners that see only each
+        other wait, however many they are.
         """
         due: list[tuple[int, Order]] = []
         if not self.voters:
@@ -110,8 +110,8 @@ class Arbiter:
         return any(node in self._nodes[voter].view for voter in self.voters)
 
     def _found(self) -> list[tuple[int, Order]]:
-        # One that was admitted before its founder died may be about to mount: it comes first. Then
-        # the lowest: the founder runs what the cluster has only one of, and people expect node 1.
+        # A node admitted before its founder died may be about to mount, and comes first. Then the
+        # lowest node: the founder becomes the init node, and users expect node 1.
         candidates = sorted((not known.admitted, node) for node, known in self._nodes.items())
         node = candidates[0][1] if candidates else 0
         if not candidates or not self._nodes[node].view:
@@ -131,28 +131,29 @@ class Arbiter:
         `final`, until they had time enough to say so and did not (they hang, and are the victims).
         """
         if victim not in self._nodes:
-            return Verdict.KILL  # it is dead already
+            return Verdict.KILL  # the victim is dead already
         if requester not in self._nodes or self._nodes[requester].condemned:
             return Verdict.LOSE
         if not self._nodes[victim].admitted:
-            # It has no locks, so this is about a former life of it, and that is over.
+            # The victim has no locks, so the request is about an earlier boot, which has ended.
             return Verdict.DEAD
         if self._nodes[victim].condemned:
             return Verdict.KILL
         if victim in self._nodes[requester].view and not final:
-            return Verdict.WAIT  # its request has overtaken its view
+            return Verdict.WAIT  # the request has overtaken the requester's report of its ring
         verdict = self._judge_split(requester, victim, final=final)
         if verdict is not Verdict.WAIT:
             self.condemned(victim if verdict is Verdict.KILL else requester)
         return verdict
 
     def _judge_split(self, requester: int, victim: int, *, final: bool) -> Verdict:
-        """Compare the requester's side with each other one, and with those who are silent."""
+        """Compare the requester's side with each other side, and with the silent nodes."""
         standing = frozenset(n for n in self.voters if not self._nodes[n].condemned)
         if victim not in standing:
-            return Verdict.KILL  # it has no vote, and nothing that could be lost
+            return Verdict.KILL  # the victim has no vote, and nothing that could be lost
         ours = (self._nodes[requester].view - {victim}) & standing
-        # One that hangs may know a ring from before the requester was in it: those are not with it.
+        # A hung node's ring may predate the requester's join: nodes that see the requester do not
+        # count for the hung node's side.
         certain = {node for node in ours if requester in self._nodes[node].view}
         sides = [
             (self._nodes[other].view & standing) - certain

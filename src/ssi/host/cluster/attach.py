@@ -26,7 +26,7 @@ class _Session:
         self.left = asyncio.Event()
 
     def hear(self, message: Message) -> None:
-        """Show what the console says."""
+        """Show the console's output."""
         if message.get("is") == "console":
             data = wire.get_bytes(message, "data")
             rest = data
@@ -35,7 +35,7 @@ class _Session:
             self._line.post({"is": "seen", "bytes": len(data)})
 
     def type(self) -> None:
-        """Send what was typed."""
+        """Send the typed input."""
         data = os.read(0, 4096)
         typed, detach, _ = data.partition(DETACH)
         if typed:
@@ -52,7 +52,7 @@ class _Session:
 
 
 class End(enum.Enum):
-    """Why one is not attached any more."""
+    """The reason why a console session ended."""
 
     LEFT = enum.auto()
     LOST = enum.auto()
@@ -68,7 +68,7 @@ async def _attach(place: ClusterPlace, node: int) -> End:
         leaving = asyncio.create_task(session.left.wait())
         loop.add_signal_handler(signal.SIGWINCH, session.tell_size)
         try:
-            with contextlib.suppress(PermissionError):  # a file: nobody types there
+            with contextlib.suppress(PermissionError):  # standard input is a file
                 loop.add_reader(0, session.type)
             await asyncio.sleep(0)  # the request first
             session.tell_size()
@@ -83,6 +83,6 @@ async def _attach(place: ClusterPlace, node: int) -> End:
 
 
 def attach_console(place: ClusterPlace, node: int) -> End:
-    """Attach to the console of `node` until the person leaves or the node ends."""
+    """Attach to the console of `node` until the user detaches or the node ends."""
     with raw_terminal():
         return asyncio.run(_attach(place, node))

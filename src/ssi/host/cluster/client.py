@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Requests to a cluster's supervisor.
 
-asyncio is loaded when it is needed: it takes as long as all else of `ssi exec`, which needs it not.
+asyncio is imported on demand: `ssi exec` does not need asyncio, whose import would double its time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Hear = Callable[[Message], None]
 
 
 def explain_missing(place: ClusterPlace, error: OSError) -> SsiError:
-    """Return the error that says that nobody answers there."""
+    """Return the error for a cluster whose supervisor cannot be reached."""
     return SsiError(
         f"cluster {place.id} has no supervisor ({error.strerror})",
         hint="`ssi clean` removes what a crash left",
@@ -51,7 +51,7 @@ async def connect(place: ClusterPlace) -> AsyncIterator[Line]:
 async def converse(
     line: Line, request: Mapping[str, object], hear: Hear, *, notices: bool = True
 ) -> dict[str, Any]:
-    """Send `request`, hand what comes to `hear` until the answer, and return that.
+    """Send `request`, pass the events before the answer to `hear`, and return the answer.
 
     With `notices`, the supervisor's notices of lost nodes and the like go to standard error.
     """
@@ -61,7 +61,7 @@ async def converse(
         if message.get("is") == "done":
             return message
         if notices and message.get("is") == "notice":
-            # A terminal may be a console's, which does not return for a new line by itself.
+            # The terminal may be in raw mode for a console, and then adds no carriage return.
             end = "\r\n" if sys.stderr.isatty() else "\n"
             sys.stderr.write(f"ssi: {wire.get_text(message, 'text')}{end}")
         else:
@@ -76,9 +76,9 @@ def ask(
     *,
     within_s: float | None = None,
 ) -> Message:
-    """Send one request and return its answer; `hear` gets the events before it.
+    """Send one request and return its answer; `hear` gets the events before the answer.
 
-    Raises what the supervisor answers, or TimedOut after `within_s` seconds.
+    Raises the supervisor's error, or TimedOut after `within_s` seconds.
     """
     import asyncio  # noqa: PLC0415 - see above
 

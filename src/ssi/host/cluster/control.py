@@ -31,16 +31,16 @@ logger = logging.getLogger(__name__)
 Answer = dict[str, Any]
 
 BEGIN_S = 10.0
-"""Within this time a cluster must be told what to start."""
+"""The supervisor ends unless the start request arrives within this time."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Client:
-    """Whoever waits for an answer."""
+    """A client that waits for an answer."""
 
     tell: Callable[[str], None]
     person: bool
-    """Whether somebody at a terminal reads what it is told."""
+    """Whether a user at a terminal reads the client's notices."""
 
 
 class Control:
@@ -52,9 +52,9 @@ class Control:
         self._begun = False
         self._commands = Commands(supervisor)
         self._clients: dict[Line, _Client] = {}
-        """Those that are told of what happens to the cluster."""
+        """The clients that receive notices about the cluster."""
         self._untold: dict[int, Loss] = {}
-        """What nobody has been told at a terminal."""
+        """The losses that no user at a terminal has seen."""
         supervisor.on_lost = self._tell_lost
         self.finished = asyncio.Event()
         """Set when the cluster is to end."""
@@ -66,13 +66,13 @@ class Control:
         }  # fmt: skip
 
     async def serve(self, ready: int) -> None:
-        """Serve until the cluster has ended; write a byte to descriptor `ready` once it can be."""
+        """Serve until the cluster ends; write a byte to `ready` once the socket listens."""
         path = self._supervisor.place.control
         server = await asyncio.start_unix_server(self._serve_one, path, limit=wire.MAX_LINE)
         path.chmod(0o600)
         os.write(ready, b"1")
         os.close(ready)
-        # Whoever started us may have died before he could say what for.
+        # `ssi start` may have died before sending its request.
         asyncio.get_running_loop().call_later(BEGIN_S, self._end_unless_begun)
         # Not `async with`: since Python 3.12 that waits for all clients, and monitors stay.
         with contextlib.closing(server):
@@ -98,7 +98,7 @@ class Control:
         name = wire.get_text(request, "do")
         if name not in self._requests:
             raise ProtocolError(f"unknown request {name!r:.40}")
-        # A console is somebody's screen, and `ssi ls` and monitors show losses themselves.
+        # A console is a user's screen, and `ssi ls` and monitors show losses themselves.
         if name not in {"console", "status", "facts"}:
             tell = self._commands.tell if name == "exec" else _tell
             client = _Client(partial(tell, line), request.get("person") is True)
@@ -109,11 +109,11 @@ class Control:
             answer = await self._requests[name](line, request)
         finally:
             self._clients.pop(line, None)
-        if answer is not None:  # else the request itself has said how it ended
+        if answer is not None:  # else the request's handler has sent the result
             await line.send({"is": "done", **answer})
 
     def tell(self, text: str) -> None:
-        """Tell all who are waiting for an answer."""
+        """Send a notice to all clients that wait for an answer."""
         for client in self._clients.values():
             client.tell(text)
 
@@ -123,7 +123,7 @@ class Control:
         self.tell(str(loss))
 
     def _tell_earlier(self, client: _Client) -> None:
-        """Tell a person of what was lost while nobody was there to hear it, once."""
+        """Report to `client`, once, the losses that no user has seen."""
         for node, loss in self._untold.items():
             if self._supervisor.losses.get(node) is loss:
                 client.tell(str(loss))
@@ -132,7 +132,7 @@ class Control:
     # -- requests ------------------------------------------------------------------------------
 
     async def _boot(self, line: Line, request: Message) -> Answer:
-        """Start nodes while the client waits; if it goes (Ctrl-C), so do they."""
+        """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
         nodes = wire.get_ints(request, "nodes", 1, MAX_NODE)
         new = sorted(set(nodes) - self._supervisor.members.keys())
 
@@ -167,7 +167,7 @@ class Control:
     async def _rm(self, _: Line, request: Message) -> Answer:
         nodes = wire.get_ints(request, "nodes", 1, MAX_NODE)
         for node in nodes:
-            # One that was lost is gone already, and is not to be named any more.
+            # A lost node is gone already; only its entry in the losses is removed.
             if not self._supervisor.losses.pop(node, None):
                 self._supervisor.find(node)
         await self._supervisor.crash(nodes)

@@ -81,7 +81,7 @@ def copy_out(
 def _copy(
     place: ClusterPlace, node: int, argv: list[str], manner: Manner, local: _Local, end: int
 ) -> int:
-    """Run both ends; `end` is the remote one's of the pipe between them."""
+    """Run both ends of a copy; `end` is the remote command's end of their pipe."""
     local.start()
     try:
         status = run_command(place, node, argv, manner)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The answers to nodes that ask for another one's death: judged, done, and only then confirmed."""
+"""Fence requests from nodes: the supervisor judges, kills, and only then confirms."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from ssi.host.cluster.member import Member
 logger = logging.getLogger(__name__)
 
 GRACE_TOKENS = 4
-"""Token times that the other side of a split has to say that it misses who asks."""
+"""Token times in which the other side of a split must report that the requester is missing."""
 
 Crash = Callable[[Collection[int], str], Awaitable[None]]
-"""Kills nodes for a reason; returns when nothing of them is left."""
+"""Kills nodes for a reason; returns when all their processes have ended."""
 
 
 class Fencing:
-    """Hears the fence lines of all nodes."""
+    """Serves the fence lines of all nodes."""
 
     def __init__(self, arbiter: Arbiter, changes: Changes, crash: Crash, token_ms: int) -> None:
         self._arbiter = arbiter
@@ -33,7 +33,7 @@ class Fencing:
         self._grace_s = GRACE_TOKENS * token_ms / 1000
 
     async def serve(self, member: Member, group: asyncio.TaskGroup) -> None:
-        """Answer the requests of `member`; what has begun goes on in `group` if that one ends."""
+        """Answer the requests of `member`; pending fences go on in `group` if the member ends."""
         async for message in member.virtual.fence.messages():
             try:
                 victim, request = get_int(message, "node", 1, MAX_NODE), get_text(message, "id")

@@ -28,7 +28,7 @@ def _children() -> list[int]:
 
 
 def _end_all() -> None:
-    # Each that dies hands its own children to us, until there are none.
+    # The guard inherits the children of each killed process, until no children remain.
     while pids := _children():
         for pid in pids:
             with contextlib.suppress(ProcessLookupError):
@@ -43,9 +43,9 @@ def main() -> int:
     place = ClusterPlace(int(sys.argv[1]))
     ready, root = int(sys.argv[3]), int(sys.argv[4])
     become_subreaper()
-    # Its end is the supervisor's business: whoever wants the cluster to end asks that.
+    # Only the supervisor ends the cluster: clients must ask the supervisor.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    # Whenever SIGTERM comes, it reaches the supervisor, or finds that there is none yet.
+    # Block SIGTERM over the fork: the signal either precedes the supervisor or is passed on.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     pid = os.fork()
     if pid == 0:

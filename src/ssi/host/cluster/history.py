@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What happened in a cluster: the logs of its nodes and of its supervisor as one, in order."""
+"""A cluster's history: the logs of its nodes and of its supervisor, merged in order."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from ssi.common.watch import Watch
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 
 SETTLE_MS = 300
-"""What is said in several nodes at once may take so long to be in all their logs."""
+"""Simultaneous messages of several nodes may take this long to reach their logs."""
 
 LOOK_MS = 1000
-"""inotify does not tell that the folder was removed while we have files of it open."""
+"""inotify does not report the removal of a folder while its files are open."""
 
 
 def choose_logs(cluster: int | None) -> ClusterPlace:
-    """Return the cluster meant: the one given, else the only one that runs, or is kept."""
+    """Return the given cluster, else the only running cluster, else the only kept cluster."""
     kept = [place for place in list_kept() if place.logs.is_dir()]
     if cluster is not None:
         if ClusterPlace(cluster) not in kept:
@@ -42,7 +42,7 @@ def choose_logs(cluster: int | None) -> ClusterPlace:
 
 @dataclasses.dataclass(slots=True)
 class _Log:
-    """One file, and its last line: what is no line of its own belongs to that."""
+    """One log file and its last line, from which malformed lines take their time and source."""
 
     node: int
     tail: Tail
@@ -61,10 +61,10 @@ class _Log:
 
 
 class History:
-    """The logs of a cluster, or of some nodes of it."""
+    """The logs of a cluster, or of some of its nodes."""
 
     def __init__(self, place: ClusterPlace, nodes: Collection[int]) -> None:
-        """Without `nodes`, the logs of all and the supervisor's."""
+        """Without `nodes`, read the logs of all nodes and of the supervisor."""
         self._place = place
         self._nodes = nodes
         self._logs: dict[Path, _Log] = {}
@@ -88,7 +88,7 @@ class History:
         return sorted(new, key=lambda line: line.time_us)
 
     def read_all(self) -> list[LogLine]:
-        """Return all lines there are, those in the older parts, too; called first."""
+        """Return all lines, including the rotated logs; call this before `read`."""
         self._find()
         lines: list[LogLine] = []
         for path, log in self._logs.items():
@@ -107,7 +107,7 @@ class History:
     def follow(self, output: int) -> Iterator[list[LogLine]]:
         """Yield new lines as they come, in order, until the logs are gone.
 
-        Raises BrokenPipeError when nobody reads the descriptor `output` any more.
+        Raises BrokenPipeError when the descriptor `output` loses its reader.
         """
         with contextlib.closing(Watch([self._place.logs])) as watch:
             yield from self._follow(watch, output)
@@ -115,10 +115,10 @@ class History:
     def _follow(self, watch: Watch, output: int) -> Iterator[list[LogLine]]:
         poll = select.poll()
         poll.register(watch, select.POLLIN)
-        poll.register(output, 0)  # poll tells of its end unasked
+        poll.register(output, 0)  # poll always reports errors and hangups
         waiting: list[LogLine] = []
         while True:
-            watch.clear()  # before the look: what happens from here on wakes us
+            watch.clear()  # before reading, so that any later change wakes the poll
             if not self._place.logs.is_dir():
                 return
             waiting = sorted(waiting + self.read(), key=lambda line: line.time_us)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's key: who has it may talk with the nodes' daemons. It is on no command line."""
+"""The cluster's key, which gives access to the nodes' ssids and appears on no command line."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ KEY_BYTES = 32
 
 
 def make_key(place: ClusterPlace) -> None:
-    """Give the cluster a key, unless it has one. Its lock is held."""
+    """Create the cluster's key if missing. The caller holds the cluster's lock."""
     if place.key.exists():
         return
     partial = place.key.with_suffix(".partial")
     partial.unlink(missing_ok=True)
-    # Made with its mode, so that nobody else ever reads it.
+    # The file is created with its final mode, so that no other user can ever read the key.
     fd = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     with os.fdopen(fd, "wb") as file:
         file.write(secrets.token_bytes(KEY_BYTES))
@@ -26,7 +26,7 @@ def make_key(place: ClusterPlace) -> None:
 
 
 def read_key(place: ClusterPlace) -> bytes:
-    """Return the cluster's key; raises SsiError if it is none."""
+    """Return the cluster's key; raises SsiError for a key of the wrong length."""
     key = place.key.read_bytes()
     if len(key) != KEY_BYTES:
         raise SsiError(

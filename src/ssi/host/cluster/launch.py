@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Starting a cluster: check what was asked for, give it a root of its own, run its supervisor."""
+"""Starting a cluster: check the request, copy the root, run the supervisor."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ GFS2_MAGIC = b"\x01\x16\x19\x70"
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class StartRequest:
-    """What `ssi start` asks for."""
+    """The options of `ssi start`."""
 
     nodes: tuple[int, ...]
     kernel: Path
@@ -49,7 +49,7 @@ class StartRequest:
     guarded: bool = False
     addresses: tuple[str, ...] = (CLUSTER_ADDRESS,)
     software: Path | None = None
-    """The tar with our own files in a root; None if `ramdisk` is not the one that fits it."""
+    """The tar with our own files in a root; None if `ramdisk` does not match that tar."""
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -66,7 +66,7 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
 
 
 def check_images(request: StartRequest) -> None:
-    """Raise SsiError unless kernel, ramdisk and root are what they should be."""
+    """Raise SsiError unless kernel, ramdisk and root have the right formats."""
     _check_file(request.kernel, "kernel", (b"\x7fELF",))
     if not os.access(request.kernel, os.X_OK):
         raise SsiError(f"kernel {request.kernel} may not be executed", hint="chmod +x it")
@@ -88,7 +88,7 @@ def locked(place: ClusterPlace) -> Iterator[int]:
     """Hold the cluster's lock; yields its descriptor, which a child may inherit and hold on."""
     try:
         fd = os.open(place.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    except PermissionError as error:  # root may have started it by `sudo`, which can keep HOME
+    except PermissionError as error:  # `sudo ssi start` can keep HOME, so root may own the lock
         raise SsiError(
             f"cluster {place.id} in {place.state} belongs to another user",
             hint="start another one with `ssi start --new`",
@@ -114,9 +114,9 @@ def _describe(image: Path) -> str:
 
 
 def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool) -> tuple[str, str]:
-    """Give the cluster its own copy of the root, or keep the one it has.
+    """Give the cluster its own copy of the root, or keep the existing copy.
 
-    Return from what the root was copied, and from what our own files in it are.
+    Return descriptions of the root's source image and of the tar that supplied our own files.
     """
     if request.fresh or not (place.root.exists() and place.spec.exists()):
         copy_disk(request.root, place.root)
@@ -133,7 +133,7 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
 
 
 def _find_software(request: StartRequest) -> str:
-    """Return from what our own files in a new root are."""
+    """Describe the tar that supplied our own files in a new root."""
     software, root = request.software, request.root
     if not software or not software.parent.samefile(root.parent):
         return ""
@@ -141,14 +141,14 @@ def _find_software(request: StartRequest) -> str:
 
 
 def _renew_software(place: ClusterPlace, request: StartRequest, present: str) -> str | None:
-    """Give the root our own files of this version, if it has others; return what to say of it.
+    """Renew our own files in the root if their version differs; return a note for the user.
 
-    Nodes of this version speak to those programs.
+    The ssids of this version talk to the programs among these files.
     """
     software = request.software
     if software is None or present == _describe(software):
         return None
-    # Interrupted, it is done again by the next start: the spec is written later.
+    # The next start repeats an interrupted renewal, because the spec is written later.
     install(
         Installation(request.kernel, request.ramdisk, place.root, software),
         place.logs / "renewal.log", lambda _: None,
@@ -174,7 +174,7 @@ def _write_spec(place: ClusterPlace, request: StartRequest, source: str, softwar
 def _claimed_root(place: ClusterPlace) -> Iterator[int]:
     """Hold the lock of the cluster's root; yields its descriptor, which each kernel inherits.
 
-    So nobody else has the root while any kernel lives that may write to it.
+    No other process can lock the root while a kernel that may write to the root lives.
     """
     fd = lock_disk(place.root)
     if fd is None:
@@ -189,7 +189,7 @@ def _claimed_root(place: ClusterPlace) -> Iterator[int]:
 
 
 def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Popen[bytes]:
-    """Start the cluster's process; return it when its control socket is there."""
+    """Start the cluster's guard; return the process when the control socket exists."""
     read_end, write_end = os.pipe()
     if place.supervisor_log.exists():
         place.supervisor_log.replace(older(place.supervisor_log))
@@ -206,7 +206,7 @@ def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Pop
             os.close(write_end)
         try:
             begun = ready.read(1)
-        except BaseException:  # Ctrl-C, and it would wait for a request
+        except BaseException:  # after Ctrl-C the supervisor would wait for a request
             process.terminate()
             raise
         if not begun:
@@ -223,7 +223,7 @@ def _logs_kept(place: ClusterPlace) -> Iterator[None]:
     except SsiError as error:
         kept = failed_boot_dir()
         shutil.rmtree(kept, ignore_errors=True)
-        with contextlib.suppress(OSError):  # a full disk is no reason to say something else
+        with contextlib.suppress(OSError):  # a full disk must not hide the original error
             shutil.copytree(place.logs, kept)
             error.hint = f"its logs are kept in {kept}"
         raise
@@ -231,7 +231,7 @@ def _logs_kept(place: ClusterPlace) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _uninterrupted() -> Iterator[None]:
-    """Have Ctrl-C wait until this is done."""
+    """Defer Ctrl-C until the block ends."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield
@@ -252,7 +252,7 @@ def _make_folder(place: ClusterPlace) -> None:
 def start_cluster(
     request: StartRequest, hear: Hear, *, explicit_root: bool
 ) -> tuple[ClusterPlace, list[str]]:
-    """Start a cluster; return when all its nodes are up, with notes on what it goes without.
+    """Start a cluster; return when all its nodes are up, with notes on missing features.
 
     A failure leaves nothing new behind.
     """
@@ -269,7 +269,7 @@ def start_cluster(
                 f"cluster {place.id} is running, although its folder {place.state} was removed",
                 hint=f"ssi stop {place.id}",
             )
-        # Their kernels would write to the same root.
+        # The kernels of leftover nodes would write to the same root.
         ended = len(list(end_orphans(place)))
         source, software = _prepare_root(place, request, explicit=explicit_root)
         root = held.enter_context(_claimed_root(place))
@@ -279,11 +279,11 @@ def start_cluster(
             make_key(place)
         undo.callback(remove_runtime, place)
         make_runtime(place)
-        # Runs when our own hold on the lock is gone: what is left then is the supervisor, which
-        # ends as soon as it sees us go, and must not lose its folders before.
+        # This callback runs after this process has released the lock. The supervisor then still
+        # holds the lock, ends when this client disconnects, and needs its folders until then.
         undo.callback(wait_unlocked, place, END_S)
         supervisor = _run_supervisor(place, lock, root)
-        # It may not have heard of us yet.
+        # The supervisor may not have received the request yet.
         undo.callback(supervisor.terminate)
         with _logs_kept(place):
             answer = ask(place, {"do": "start", "nodes": list(request.nodes)}, hear)

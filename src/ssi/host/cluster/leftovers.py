@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is left of clusters that nobody runs any more, and how it is removed.
+"""Removing the leftovers of clusters that no longer run.
 
-A supervisor cleans up after its nodes, and a guard after its supervisor. This is for what remains
-when both were killed, or the whole machine was.
+A supervisor cleans up after its nodes, and a guard after its supervisor. This module cleans up
+when both were killed, or the whole machine crashed.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ GUARD = "ssi.host.cluster.guard"
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Removed:
-    """Something that was removed."""
+    """A leftover that was removed."""
 
     cluster: int
     what: str
 
 
 def remove_leftovers(*, force: bool = False) -> Iterator[Removed]:
-    """Remove what is left of clusters nobody runs, and yield each thing; `force` ends hung ones."""
+    """Remove and yield the leftovers of dead clusters; `force` first kills hung supervisors."""
     if force:
         for place in list_running():
             yield from _end_hung(place)
@@ -74,7 +74,7 @@ def forget_kept(cluster: int | None) -> Iterator[Removed]:
 
 @contextlib.contextmanager
 def _claimed(place: ClusterPlace) -> Iterator[None]:
-    """Hold the cluster's lock, if there is a folder for it, so that nobody starts it meanwhile."""
+    """Hold the cluster's lock, if the state folder exists, to keep `ssi start` out."""
     with locked(place) if place.state.is_dir() else contextlib.nullcontext():
         yield
 
@@ -121,7 +121,7 @@ def _answers(place: ClusterPlace) -> bool:
         except SsiError:
             if time.monotonic() > deadline:
                 return False
-            time.sleep(0.1)  # it may be starting or ending: neither has a socket to wait on
+            time.sleep(0.1)  # a starting or ending supervisor has no socket to wait on
         else:
             return True
     return True

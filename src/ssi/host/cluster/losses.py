@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes that were lost without anybody having asked for it: which, when and why."""
+"""Nodes that were lost unexpectedly: which, when and why."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from ssi.common.wire import Message
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Loss:
-    """One of them."""
+    """The loss of one node."""
 
     node: int
     time: float
     why: str
 
     def row(self) -> dict[str, Any]:
-        """Return it for `ssi ls --json` and the wire."""
+        """Return the loss for `ssi ls --json` and the wire."""
         return dataclasses.asdict(self)
 
     @classmethod
     def from_message(cls, message: Message) -> Loss:
-        """Return what a supervisor has told; raises ProtocolError."""
+        """Return the loss in a supervisor's message; raises ProtocolError."""
         return cls(
             wire.get_int(message, "node", 1, 127), wire.get_number(message, "time"),
             wire.get_text(message, "why"),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the supervisor knows of one node while it lives."""
+"""The supervisor's record of one living node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssi.host.uml.node import VirtualNode
 
 PHASES = ("booting", "init", "ring", "locks", "mounted", "ready", "stopping", "leaving",
           "left")  # fmt: skip
-"""What a node says of itself, in this order; ready: member, root mounted, userland entered."""
+"""The phases that a node reports, in order; ready: member, root mounted, userland entered."""
 
 TAIL = 6
 
@@ -24,18 +24,18 @@ class Member:
     virtual: VirtualNode
     phase: str = "booting"
     boot: str = ""
-    """Names this life of the node, as it says itself."""
+    """The ID of this boot, as the node reports it."""
     trouble: str = ""
     ring: tuple[int, ...] = ()
     quorate: bool = False
     view: int = 0
-    """The number of the view it is in, whose members and init node follow."""
+    """The number of the node's view, whose members and init node follow."""
     view_members: tuple[int, ...] = ()
     init_node: int = 0
     going: str = ""
-    """What the cluster is going down for, as this node says: poweroff, halt or reboot."""
+    """The kind of cluster shutdown that this node reports: poweroff, halt or reboot."""
     why: str | None = None
-    """Why it ends: empty if somebody has asked for that, None as long as nobody knows."""
+    """Why the node ends: empty if the end was requested, None while the reason is unknown."""
 
     @property
     def number(self) -> int:
@@ -44,11 +44,11 @@ class Member:
 
     @property
     def ready(self) -> bool:
-        """Whether it has come up."""
+        """Whether the node has come up."""
         return self.phase == "ready"
 
     def explain_end(self, status: int, uml_log: Path) -> str:
-        """Return why it has ended, if nobody has asked for that; `status` is its kernel's."""
+        """Return why the node ended unexpectedly; `status` is the kernel's exit status."""
         if self.why:
             return self.why
         if self.virtual.panic:
@@ -62,7 +62,7 @@ class Member:
         return "it has switched itself off"
 
     def row(self) -> dict[str, Any]:
-        """Return its state for `ssi ls -v` and --json."""
+        """Return the node's state for `ssi ls -v` and --json."""
         return {
             "node": self.number, "state": self.phase, "ring": list(self.ring),
             "quorate": self.quorate, "view": self.view, "members": list(self.view_members),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The nodes' logs on the host: what each says is kept, also when it has died."""
+"""The nodes' logs on the host, which are kept after a node's death."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ LIMIT = 8 << 20
 
 
 class NodeLogs:
-    """Appends what nodes say to their logs."""
+    """Appends the nodes' messages to their logs."""
 
     def __init__(self, place: ClusterPlace) -> None:
         self._place = place
 
     def hear(self, member: Member, message: Message) -> None:
         """Keep one line of a node."""
-        # Its clock is ours, and it cannot know the future.
+        # The node uses the host's clock, so a time in the future is wrong.
         time_us = min(get_int(message, "time", 0, 2**60), now_us())
         view = get_int(message, "view", 0, 10**15 - 1)
         source = get_text(message, "source")
@@ -35,6 +35,6 @@ class NodeLogs:
             f"{LogLine(time_us, member.number, view, source, part)}\n"
             for part in split_text(get_text(message, "text"))
         )
-        # A full disk or a folder that somebody removed: the cluster goes on.
+        # A full disk or a deleted folder must not stop the cluster.
         with contextlib.suppress(OSError):
             append(self._place.node_log(member.number), text, LIMIT)

@@ -22,7 +22,7 @@ STUB = "uml-userspace"
 
 
 def end_orphans(place: ClusterPlace) -> Iterator[int]:
-    """End what is left of the cluster's nodes, and yield each process group that has ended.
+    """Kill the leftover processes of the cluster's nodes, and yield each killed process group.
 
     The caller holds the cluster's lock. Raises SsiError if a process does not die.
     """
@@ -32,7 +32,7 @@ def end_orphans(place: ClusterPlace) -> Iterator[int]:
 
 
 def find_orphans(place: ClusterPlace) -> set[int]:
-    """Return the process groups of the cluster's nodes that live and surely are theirs."""
+    """Return the living process groups that certainly belong to the cluster's nodes."""
     others = (other for other in list_running() if other != place and is_alive(other))
     taken = {group for other in others for group in _read_groups(other)}
     noted = {group for group in _read_groups(place) - taken if _is_of(group, place)}
@@ -48,7 +48,7 @@ def _read_groups(place: ClusterPlace) -> set[int]:
 
 
 def _find_kernels(root: Path) -> set[int]:
-    """Return the process groups of the kernels that have `root` open, whatever was noted."""
+    """Return the process groups of the kernels that have `root` open, recorded or not."""
     groups = set()
     for pid in list_processes():
         if "ubd0c=" in read_argument_text(pid) and has_open(pid, root):
@@ -60,14 +60,14 @@ def _find_kernels(root: Path) -> set[int]:
 def _is_of(group: int, place: ClusterPlace) -> bool:
     """Tell whether process group `group` belongs to a node of the cluster.
 
-    The number alone tells nothing: after a restart of the machine it is anybody's.
+    The number alone proves nothing: after a reboot of the host any process may have that number.
     """
     members = group_members(group)
     if not members or not all(_is_ours(pid, group) for pid in members):
         return False
     if any(f"uml_dir={place.runtime}/" in read_argument_text(pid) for pid in members):
         return True
-    # The kernel's own processes may be dead and those that ran its programs left.
+    # The kernel's own processes may be dead while its stub processes remain.
     return group not in members and all(_read_name(pid) == STUB for pid in members)
 
 
@@ -75,7 +75,7 @@ def _is_ours(pid: int, session: int) -> bool:
     try:
         return Path(f"/proc/{pid}").stat().st_uid == os.getuid() and os.getsid(pid) == session
     except (OSError, ProcessLookupError):
-        return True  # it has just ended, and is no reason to spare the others
+        return True  # the process has just ended, and is no reason to spare the others
 
 
 def _kill_group(group: int) -> None:
@@ -85,10 +85,10 @@ def _kill_group(group: int) -> None:
     while group_members(group):
         if time.monotonic() > deadline:
             raise SsiError(f"process group {group} does not die", hint="see dmesg")
-        time.sleep(0.01)  # they are not our children: nothing tells us
+        time.sleep(0.01)  # the processes are not our children, so wait(2) cannot be used
 
 
-# -- what /proc says of a process ----------------------------------------------------------------
+# -- reading /proc -------------------------------------------------------------------------------
 
 
 def list_processes() -> list[int]:
@@ -98,7 +98,7 @@ def list_processes() -> list[int]:
 
 
 def read_argument_text(pid: int) -> str:
-    """Return the command line of a process, its words apart by blanks; empty if it has ended."""
+    """Return a process's command line, separated by blanks; empty if the process has ended."""
     try:
         text = Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
     except OSError:
@@ -118,4 +118,4 @@ def has_open(pid: int, path: Path) -> bool:
     try:
         return any(fd.samefile(path) for fd in Path(f"/proc/{pid}/fd").iterdir())
     except OSError:
-        return False  # it is another user's, or has ended
+        return False  # the process is another user's, or has ended

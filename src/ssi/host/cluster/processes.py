@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The processes of all nodes, as each node's daemon tells them."""
+"""The processes of all nodes, as each node's ssid reports them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MAX_NUMBER = 2**63
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Process:
-    """One of them."""
+    """One process of a node."""
 
     pid: int
     ppid: int
@@ -34,7 +34,7 @@ class Process:
 
 
 def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Process]:
-    """Return what the daemon of `node` has told, a process a line; raises ProtocolError."""
+    """Parse the report from the ssid of `node`, a process a line; raises ProtocolError."""
     found = []
     for message in map(wire.decode, text.splitlines()):
         uid = wire.get_int(message, "uid", 0, 2**32)
@@ -63,9 +63,9 @@ def list_ready(place: ClusterPlace) -> list[int]:
 def list_processes(
     place: ClusterPlace, *, everything: bool
 ) -> tuple[list[Process], dict[int, str]]:
-    """Return the processes of all nodes, by PID, and why those nodes do not tell that do not.
+    """Return the processes of all nodes, by PID, and the error of each node that did not answer.
 
-    With `everything`, also what each node has for itself.
+    With `everything`, include each node's kernel threads and daemons.
     """
     nodes = list_ready(place)
     tables, users = asyncio.run(_collect(place, nodes, [*TABLE, *["--all"] * everything]))
@@ -91,6 +91,6 @@ async def _collect(
             return error
 
     tables = await asyncio.gather(*(try_(node, table) for node in nodes))
-    # Not at the same time, or it would be among the processes.
+    # getent runs afterwards, so as not to appear among the processes.
     users = await asyncio.gather(*(try_(node, USERS) for node in list(nodes)[:1]))
     return tables, users

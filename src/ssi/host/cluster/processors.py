@@ -2,9 +2,10 @@
 """On which processor of the host each node runs.
 
 The kernel of a node and the programs on it are processes of the host that take turns at each
-system call. On one processor that is a switch. On two the idle one has to be woken each time, and a
-program takes up to four times as long to begin. A node can use no more than one processor anyway,
-so all of it keeps to one, and goes to another when that is idle and its own has too much to do.
+system call. On one processor a turn is a context switch. On two, each turn must wake the idle
+processor, and a program takes up to four times as long to start. A node can use only one processor
+anyway, so the supervisor binds all of a node's processes to one processor, and rebinds the node
+when that processor is overloaded and another is idle.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ logger = logging.getLogger(__name__)
 
 LOOK_S = 1.0
 FULL, IDLE = 0.1, 0.5
-"""Idle shares of a processor that has too much to do, and of one that has little to do."""
+"""The idle shares of an overloaded processor and of a lightly loaded processor."""
 ALONE = 0.8
-"""The share of its processor with which a node has nobody to get out of the way of."""
+"""A node that gets this share of its processor has no competitor, and stays."""
 
 _TICKS = os.sysconf("SC_CLK_TCK")
 _IDLE = slice(3, 5)
@@ -36,17 +37,17 @@ _USED, _USED_BY_ENDED = slice(11, 13), slice(13, 15)
 
 
 class Processors:
-    """Those of the host that this process may use."""
+    """The host's processors that this process may use."""
 
     def __init__(self) -> None:
         self._all = sorted(os.sched_getaffinity(0))
-        random.shuffle(self._all)  # several clusters share them
+        random.shuffle(self._all)  # several clusters share the processors
         self._next = itertools.cycle(self._all)
         self._nodes: dict[int, int] = {}
-        """By the process groups that they are."""
+        """Node numbers by process group."""
 
     def place(self, node: int, group: int) -> None:
-        """Give a node, which is a process group, one of its own as far as there are enough."""
+        """Bind a node's process group to a processor: its own, while there are enough."""
         self._nodes[group] = node
         _keep_to(group, next(self._next))
 
@@ -55,9 +56,9 @@ class Processors:
         self._nodes.pop(group, None)
 
     async def watch(self) -> None:
-        """Have nodes go where there is room, until cancelled."""
+        """Rebind nodes from overloaded to idle processors, until cancelled."""
         idle, used = _read_idle(), dict[int, int]()
-        # A container may count them otherwise, or not tell of them.
+        # A container's /proc/stat may number the processors differently, or omit them.
         while len(told := [one for one in self._all if one in idle]) > 1:
             await asyncio.sleep(LOOK_S)
             before, idle = idle, _read_idle()
@@ -74,7 +75,7 @@ class Processors:
                 used = {}
 
     def _read_used(self, processors: set[int]) -> dict[int, int]:
-        """Return how long each node on these has run, in ticks."""
+        """Return how long each node on `processors` has run, in ticks."""
         found = {}
         for group in self._nodes:
             with contextlib.suppress(OSError):
@@ -84,20 +85,20 @@ class Processors:
 
 
 def find_free(shares: Mapping[int, float]) -> tuple[int, set[int]]:
-    """Return which processor has room for a node of which others, given how idle each is."""
+    """Return the idlest processor and the overloaded processors to relieve, given idle shares."""
     free = max(shares, key=shares.__getitem__)
     full = {one for one, share in shares.items() if share < FULL}
     return free, full if shares[free] > IDLE else set()
 
 
 def find_crowded(used: Mapping[int, float]) -> int:
-    """Return which node goes, given the shares of full processors that they had; 0 if none."""
+    """Return the process group to rebind, given each group's processor share; 0 if none."""
     crowded = [group for group, share in used.items() if share < ALONE]
     return max(crowded, key=used.__getitem__, default=0)
 
 
 def _keep_to(group: int, processor: int) -> None:
-    # What is begun meanwhile may have missed it: it is there at the second look.
+    # The second pass catches processes that were forked during the first.
     for _ in range(2):
         for pid in group_members(group):
             with contextlib.suppress(OSError):

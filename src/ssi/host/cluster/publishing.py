@@ -31,7 +31,7 @@ class Publishing:
     """
 
     def __init__(self, switch: Switch, begun: Sequence[str], group: asyncio.TaskGroup) -> None:
-        """`begun` are the addresses that the cluster begins with: ports lead to these."""
+        """`begun` are the cluster's initial addresses, the targets of published ports."""
         self._switch = switch
         self._begun = begun
         self._group = group
@@ -56,7 +56,7 @@ class Publishing:
         await self._switch.direct(node)
 
     async def serve(self, others: Collection[str]) -> None:
-        """Have these addresses of the cluster reach the outside besides the first ones."""
+        """Give the addresses `others` ways out, besides the initial addresses."""
         wanted = [*self._begun, *others]
         async with self._changing:
             for number, address in [*self._addresses.items()]:
@@ -93,7 +93,7 @@ class Publishing:
                 await self._close(number)
 
     async def close(self) -> None:
-        """End all of it, for good."""
+        """End all passt processes, for good."""
         await self._changing.acquire()
         for keeper in self._keepers.values():
             keeper.cancel()
@@ -103,7 +103,7 @@ class Publishing:
         """Return the number of a way out that `port` has from now on."""
         target = self._find_target(port)
         for other in self.ports:
-            # By its port the switch knows where an answer goes.
+            # The switch routes an answer by its source port.
             if (target, port.protocol, port.inner_port) == (
                 self._find_target(other), other.protocol, other.inner_port
             ):  # fmt: skip
@@ -116,7 +116,7 @@ class Publishing:
         return number
 
     def _find_free(self) -> int:
-        """Return the number of a way out that nobody has."""
+        """Return the number of an unused way out."""
         free = set(range(MAX_NODE + 1)) - self._published.keys() - self._addresses.keys()
         if not free:
             raise SsiError("no more ports can be published", hint=LIST)
@@ -131,7 +131,7 @@ class Publishing:
             return
         self._addresses[number] = address
         await self._switch.lead_out(address, number)
-        # Nobody waits for it: a cluster starts without passt, too.
+        # Do not wait for passt: a cluster starts without passt, too.
         self._run(number, address, []).add_done_callback(functools.partial(_tell_failure, address))
 
     def _find_target(self, port: Published) -> int:
@@ -146,12 +146,12 @@ class Publishing:
         )
 
     async def _lead(self, port: Published, way: int) -> None:
-        """Have answers from `port` take that way out; 0: that of their address."""
+        """Route answers from `port` through `way`; 0 means the way out of their address."""
         protocol = socket.IPPROTO_TCP if port.protocol == TCP else socket.IPPROTO_UDP
         await self._switch.publish(protocol, port.inner_port, way, self._find_target(port))
 
     def _run(self, number: int, address: str, ports: Sequence[Published]) -> asyncio.Future[None]:
-        """Have a way out; what is returned hears that it is there, or why not."""
+        """Start a way out; the returned future reports success or the error."""
         ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._keepers[number] = self._group.create_task(
             self._keep(way_of_cluster(address, number), ports, ready)
@@ -159,7 +159,7 @@ class Publishing:
         return ready
 
     async def _end(self, number: int) -> None:
-        """Have no way out of that number."""
+        """End the way out `number`."""
         if keeper := self._keepers.pop(number, None):
             keeper.cancel()
             await asyncio.wait({keeper})
@@ -172,7 +172,7 @@ class Publishing:
     async def _keep(
         self, way: Way, ports: Sequence[Published], ready: asyncio.Future[None]
     ) -> None:
-        """Run a passt, and another when it has ended; `ready` hears how the first one began."""
+        """Run passt and restart it when it ends; `ready` gets the result of the first start."""
         name = f"port {ports[0]}" if ports else f"the way out of {way.address}"
         while True:
             try:

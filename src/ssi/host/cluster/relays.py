@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Between a person's terminal and a node: commands (`ssi exec`) and consoles (`ssi console`).
+"""Between a user's terminal and a node: commands (`ssi exec`) and consoles (`ssi console`).
 
-Bytes only pass through. How many may be under way is between the node and the client
+The supervisor only forwards bytes. The node and the client do the flow control themselves
 (common.packets), so a client that does not read stops its own command and nothing else.
 """
 
@@ -57,7 +57,7 @@ class Commands:
     def _hear(self, member: Member, packet: Packet) -> None:
         running = self._running.get(packet.number)
         if running is None or running.node != member.number or running.ended.done():
-            return  # its client has gone
+            return  # the command's client has gone
         running.client.write(packet.encode())
         if packet.kind is Kind.ENDED:
             running.ended.set_result(None)
@@ -73,7 +73,7 @@ class Commands:
                 running.ended.set_result(None)
 
     def tell(self, client: Line, text: str) -> None:
-        """Tell the client of a command of something that has happened to the cluster."""
+        """Send a notice about the cluster to the client of a command."""
         client.write(packets.encode_object(Kind.NOTICE, {"text": text}))
 
     async def run(self, client: Line, request: Message) -> None:
@@ -92,7 +92,7 @@ class Commands:
         try:
             await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
             if not ended.done():
-                # The client is gone, as when a terminal is: the command hears of it.
+                # The client is gone: the command gets SIGHUP, as after a terminal's hangup.
                 line.send(packets.encode_numbers(Kind.SIGNAL, SIGHUP, number=number))
                 hearing.result()
         finally:
@@ -112,7 +112,7 @@ async def _pass_on(client: Line, line: StreamLine, number: int) -> None:
 
 
 async def run_console(supervisor: Supervisor, client: Line, request: Message) -> dict[str, Any]:
-    """Connect `client` with a node's console until it leaves or the node dies."""
+    """Connect `client` with a node's console until the client leaves or the node dies."""
     node = wire.get_int(request, "node", 1, 127)
     member = supervisor.find(node)
     console = member.virtual.console

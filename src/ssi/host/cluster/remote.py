@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A command that runs in a node: this terminal's end of it."""
+"""The client's end of a command that runs in a node."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ _OUTPUTS = (Kind.STDOUT, Kind.STDERR)
 _PASSED_ON = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 RECEIVE_BYTES = 256 * 1024
 LEAVE = b"\r~."
-"""Typed keys that leave a command in a terminal, as with ssh: it may not answer any more."""
+"""The keys that disconnect a terminal from a command that may hang, as with ssh."""
 
 BACKGROUND_S = 0.3
-"""So often a command in the background looks whether the terminal is its own again."""
+"""The interval at which a background client checks for its return to the foreground."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -40,12 +40,12 @@ class Manner:
 
     ramdisk: bool = False
     input: bool = True
-    """Whether it gets this process's standard input; else none."""
+    """Whether the command gets this process's standard input; else no input."""
     terminal: bool = False
-    """Whether it gets a terminal, which this one shows."""
+    """Whether the command gets a terminal, which the client's terminal shows."""
     within_s: float | None = None
     streams: tuple[int, int, int] = (0, 1, 2)
-    """What it has for its own; this process's, if no others are said."""
+    """The descriptors that serve as the command's standard streams."""
 
 
 def _start(place: ClusterPlace, node: int) -> socket.socket:
@@ -70,7 +70,7 @@ def show_notice(packet: Packet, end: str = "\n") -> None:
 
 
 class Answers:
-    """What the supervisor says: packets, or before the first one a message that is an error."""
+    """The supervisor's answers: packets, or an error message before the first packet."""
 
     def __init__(self) -> None:
         self._parser = packets.Parser()
@@ -100,7 +100,7 @@ class _Input:
 
     @property
     def counted(self) -> bool:
-        """Whether what the command leaves can be given back."""
+        """Whether input that the command does not read can be given back."""
         return self._start >= 0
 
     @property
@@ -110,12 +110,12 @@ class _Input:
             return False
         try:
             return os.tcgetpgrp(self._fd) != os.getpgrp()
-        except OSError:  # it is not the terminal of this session
+        except OSError:  # the descriptor is not this session's controlling terminal
             return False
 
     @property
     def wanted(self) -> bool:
-        """Whether some may be read now."""
+        """Whether input may be read now."""
         return self._open and self._free >= packets.CHUNK and not self.waits_for_terminal
 
     def add(self, count: int) -> None:
@@ -123,7 +123,7 @@ class _Input:
         self._free += count
 
     def read(self) -> bytes | None:
-        """Return what there is, none at the end; None if another process was quicker."""
+        """Return the available input, empty at the end; None if another process was quicker."""
         try:
             data = os.read(self._fd, packets.CHUNK)
         except BlockingIOError:
@@ -135,7 +135,7 @@ class _Input:
         return data
 
     def give_back(self, taken: int) -> None:
-        """Leave what the command has not read to whoever reads the file next."""
+        """Seek back, so that the file's next reader gets the input that the command left."""
         if self.counted:
             with contextlib.suppress(OSError):
                 os.lseek(self._fd, self._start + taken, os.SEEK_SET)
@@ -151,7 +151,7 @@ def _write_all(fd: int, data: bytes) -> None:
 
 
 class _Session:
-    """One command, from here."""
+    """The client's side of one command."""
 
     def __init__(self, connection: socket.socket, manner: Manner) -> None:
         self._connection = connection
@@ -165,7 +165,7 @@ class _Session:
         self.ended: Message | None = None
 
     def _send(self, data: bytes) -> None:
-        # A signal's handler may come here in the midst of it: then its packet is sent after ours.
+        # A signal handler may re-enter this method; the handler's packet is then sent after ours.
         self._outbox.append(data)
         while self._outbox and not self._sending:
             self._sending = True
@@ -176,7 +176,7 @@ class _Session:
                 self._sending = False
 
     def _pass_signal(self, number: int, _: FrameType | None) -> None:
-        """Have the command get the signal; a second one ends this process."""
+        """Forward the signal to the command; a repeated signal ends this process."""
         signal.signal(number, signal.SIG_DFL)
         self._send(packets.encode_numbers(Kind.SIGNAL, number))
 
@@ -242,7 +242,7 @@ class _Session:
 
     def _hear(self, packet: Packet) -> None:
         if packet.kind in _OUTPUTS:
-            # Blocks while nobody reads our output: the command gets no credit then, and waits.
+            # The write blocks while our output is not read: the command gets no credit, and waits.
             fd = self._manner.streams[1 if packet.kind is Kind.STDOUT else 2]
             _write_all(fd, packet.data)
             if given := self._used[packet.kind].add(len(packet.data)):
@@ -257,7 +257,7 @@ class _Session:
 
 
 def _open_missing() -> None:
-    """Have something at each standard descriptor, or the connection would take its place."""
+    """Open /dev/null on closed standard descriptors, or the connection would get their number."""
     for fd in range(3):
         try:
             os.fstat(fd)

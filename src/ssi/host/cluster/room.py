@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether the host has room for what nodes write: their disks are files that take it as they grow.
+"""Free space on the host for the nodes' disks, which are files that grow as nodes write.
 
-A node that finds none waits (image/kernel/patches/uml-disk-room.patch), and people must hear why.
+A node waits on a full disk (image/kernel/patches/uml-disk-room.patch), and users must learn why.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ EVERY_S = 3.0
 
 
 def explain_room(folder: Path) -> str:
-    """Return that there is no room for what nodes write to `folder`, if it is so."""
+    """Return a message if the disk that holds `folder` is full, else an empty string."""
     try:
         disk = os.statvfs(folder)
-    except OSError:  # somebody has deleted it, and the nodes go on
+    except OSError:  # the folder was deleted, and the nodes go on
         return ""
-    # Some of it is kept for root.
+    # The file system reserves some blocks for root.
     blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
     if blocks * disk.f_frsize >= LEAST:
         return ""
@@ -38,4 +38,4 @@ async def watch_room(folder: Path, tell: Callable[[str], None]) -> None:
         if now != said:
             tell(f"{now}: nodes wait until there is" if now else "nodes have room again")
         said = now
-        await asyncio.sleep(EVERY_S)  # nothing tells of it
+        await asyncio.sleep(EVERY_S)  # the kernel does not report changes of free space

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The run-time folder of a cluster: its sockets, and what names its processes."""
+"""The run-time folder of a cluster: its sockets, and the list of its process groups."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def make_runtime(place: ClusterPlace) -> None:
     remove_runtime(place)
     base = place.runtime.parent
     base.mkdir(parents=True, exist_ok=True, mode=0o700)
-    # lstat: below /tmp anybody could have laid a link there.
+    # lstat: below /tmp any user could have planted a link.
     if base.lstat().st_uid != os.getuid() or base.is_symlink():
         raise SsiError(f"{base} belongs to somebody else", hint="set XDG_RUNTIME_DIR")
     (place.runtime / "uml").mkdir(parents=True, mode=0o700)
@@ -23,6 +23,6 @@ def make_runtime(place: ClusterPlace) -> None:
 
 
 def remove_runtime(place: ClusterPlace) -> None:
-    """Remove the folder, if there is one, and what leads to it."""
+    """Remove the run-time folder, if any, and its link in the state folder."""
     shutil.rmtree(place.runtime, ignore_errors=True)
     place.runtime_link.unlink(missing_ok=True)

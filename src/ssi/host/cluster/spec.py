@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a cluster was started with, and where its things are."""
+"""A cluster's start options, and the paths of its files."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ LAST_ID = 19999
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class ClusterSpec:
-    """A cluster's wishes. Kept in its folder for as long as that exists."""
+    """A cluster's start options, kept as long as its state folder exists."""
 
     id: int
     kernel: Path
     ramdisk: Path
     root_source: str
-    """What its root was copied from: path, size and time of change."""
+    """The image from which the root was copied: path, size and time of change."""
     memory_mib: int
     swap_mib: int
     token_ms: int
@@ -35,13 +35,13 @@ class ClusterSpec:
     guarded: bool = False
     """Whether nodes' users are kept out of their kernels' memory."""
     software: str = ""
-    """What our own files in its root are from: path, size and time of change of a tar. Empty for a
+    """The tar that supplied our own files in the root: path, size and time of change. Empty for a
     root that an older version has made."""
     addresses: tuple[str, ...] = (CLUSTER_ADDRESS,)
-    """The cluster's own, which no node has for itself."""
+    """The cluster addresses, which belong to no single node."""
 
     def to_json(self) -> str:
-        """Return it as from_json reads it."""
+        """Return the spec in the format of from_json."""
         return json.dumps(dataclasses.asdict(self), default=os.fspath, indent=1)
 
     @classmethod
@@ -51,7 +51,7 @@ class ClusterSpec:
         for key in ("kernel", "ramdisk"):
             fields[key] = Path(fields[key])
         fields["publish"] = tuple(fields["publish"])
-        if address := fields.pop("address", None):  # an older version knew one
+        if address := fields.pop("address", None):  # an older version had a single address
             fields["addresses"] = [address]
         if "addresses" in fields:
             fields["addresses"] = tuple(fields["addresses"])
@@ -66,16 +66,16 @@ class ClusterPlace:
 
     @property
     def state(self) -> Path:
-        """Kept between stop and start."""
+        """The folder that is kept between stop and start."""
         return state_dir() / str(self.id)
 
     @property
     def runtime(self) -> Path:
-        """Gone with the cluster. It is found from `state`, whatever XDG_RUNTIME_DIR is by now."""
+        """The folder that ends with the cluster; found from `state` if XDG_RUNTIME_DIR changes."""
         try:
             return self.runtime_link.readlink()
         except OSError:
-            # A cluster that an older version has started, and that runs: it can still be stopped.
+            # A running cluster that an older version has started can still be stopped.
             older = runtime_dir() / str(self.id)
             if self.lock.exists() and older.is_dir():
                 return older
@@ -101,7 +101,7 @@ class ClusterPlace:
 
     @property
     def lock(self) -> Path:
-        """Held by whoever works on the cluster, above all its running supervisor."""
+        """The lock of any process that works on the cluster, above all the supervisor."""
         return self.state / "lock"
 
     @property
@@ -125,11 +125,11 @@ class ClusterPlace:
         return self.logs / f"node{node}.console"
 
     def uml_log(self, node: int) -> Path:
-        """What the UML process itself prints, before there is a console and when it fails."""
+        """Return the log of the UML process's own output: before the console, and on failure."""
         return self.logs / f"node{node}.uml"
 
     def node_log(self, node: int) -> Path:
-        """What the node's daemons say; kept when it dies."""
+        """Return the log of the node's daemons, which is kept when the node dies."""
         return self.logs / f"node{node}.log"
 
     @property
@@ -150,7 +150,7 @@ def parse_cluster(text: str) -> int:
 def _name_state() -> str:
     """Return a name for our state folder.
 
-    A user may have several (`sudo` with and without -H), and one folder for all run-time files.
+    A user may have several state folders (`sudo` with and without -H), but one run-time folder.
     """
     return f"{zlib.crc32(os.fsencode(state_dir().resolve())):08x}"
 
@@ -164,7 +164,7 @@ def _list_places(folder: Path, pattern: str) -> list[ClusterPlace]:
 
 def list_running() -> list[ClusterPlace]:
     """Return the clusters whose runtime folder exists: running, or left by a crash."""
-    # Somebody may have deleted the state of one that runs.
+    # The state folder of a running cluster may have been deleted.
     places = {*list_kept(), *_list_places(runtime_dir(), f"([0-9]{{5}})-{_name_state()}")}
     return sorted((place for place in places if place.runtime.is_dir()), key=lambda p: p.id)
 
@@ -175,7 +175,7 @@ def list_kept() -> list[ClusterPlace]:
 
 
 def choose_running(cluster: int | None) -> ClusterPlace:
-    """Return the cluster meant: the one given, else the only one there is."""
+    """Return the given cluster, else the only running cluster."""
     running = list_running()
     if cluster is not None:
         place = ClusterPlace(cluster)

@@ -14,11 +14,11 @@ from ssi.host.cluster.client import ask
 from ssi.host.cluster.spec import ClusterPlace
 
 END_S = 75.0
-"""Beyond its own deadline: what entries for a shutdown may take, and to kill the rest and end."""
+"""Time beyond a stop's deadline: for init's shutdown entries, and to kill late nodes and exit."""
 
 
 def holds_lock(place: ClusterPlace) -> bool:
-    """Tell whether somebody (its guard or supervisor, above all) holds the cluster's lock."""
+    """Tell whether a process (usually the guard or supervisor) holds the cluster's lock."""
     try:
         fd = os.open(place.lock, os.O_RDWR | os.O_CLOEXEC)
     except OSError:
@@ -44,13 +44,13 @@ def listens(place: ClusterPlace) -> bool:
 
 
 def is_alive(place: ClusterPlace) -> bool:
-    """Tell whether somebody works on the cluster or answers for it."""
-    # Somebody may have deleted the folder with the lock while the cluster runs.
+    """Tell whether a process holds the cluster's lock or listens at its socket."""
+    # The folder with the lock may have been deleted while the cluster runs.
     return holds_lock(place) or listens(place)
 
 
 def wait_unlocked(place: ClusterPlace, within_s: float) -> bool:
-    """Wait until nobody holds the cluster's lock; tell whether that came within the time."""
+    """Wait until the cluster's lock is free; return False on timeout."""
     deadline = time.monotonic() + within_s
     while holds_lock(place):
         if time.monotonic() > deadline:

@@ -16,12 +16,12 @@ logger = logging.getLogger(__name__)
 
 
 class StreamLine:
-    """Sends a node packets, and hands out the node's."""
+    """Sends packets to a node, and delivers the node's packets."""
 
     def __init__(
         self, member: Member, hear: Callable[[Member, Packet], None], lose: Callable[[int], None]
     ) -> None:
-        """`lose` is called with the node when what has come is no packet; it pauses the line."""
+        """`lose` is called with the node's number after invalid data, and pauses the line."""
         self.member = member
         self._line = member.virtual.streams
         self._hear = hear
@@ -29,11 +29,11 @@ class StreamLine:
         self._parser = Parser()
         self._begun = False
         self._waiting: list[bytes] = []
-        """What is sent before the node has said that it listens."""
+        """Packets that are pending until the node listens."""
         self._listening: asyncio.Task[None] | None = None
 
     def begin(self, mark: bytes) -> None:
-        """The node listens, from behind `mark` on, and so does this end."""
+        """Start the line: both ends parse the bytes after `mark`."""
         self._parser.skip_to(mark)
         self._line.write(mark)
         if self._listening is None:
@@ -61,7 +61,7 @@ class StreamLine:
                 self._hear(self.member, packet)
 
     def pause(self) -> None:
-        """Keep what is sent until the node says again from where on packets count."""
+        """Queue outgoing packets until the node sends a new mark."""
         self._begun = False
         self._parser.skip_to(os.urandom(MARK_BYTES))
 

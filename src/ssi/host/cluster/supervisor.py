@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The supervisor of one cluster: it runs the nodes, confirms deaths and says who may mount."""
+"""The supervisor of a cluster runs the nodes, confirms deaths and says which nodes may mount."""
 
 from __future__ import annotations
 
@@ -76,14 +76,14 @@ class Supervisor:
         self._arbiter = Arbiter()
         self._fencing = Fencing(self._arbiter, self.changes, self.crash, spec.token_ms)
         self.notes: list[str] = []
-        """What the cluster goes without, for the person who starts it."""
+        """Notes on missing features, for the user who starts the cluster."""
         self._runs = 0
         self._making_journals = self._stopping = False
         self._rebooting: set[int] = set()
-        """Nodes that have left to be started again when all have."""
+        """Nodes that have left for a reboot, and restart when all nodes have left."""
         self._without_journal: set[int] = set()
         self._deaths: dict[int, Message] = {}
-        """What was said about the last death of each node."""
+        """The message that announced the last death of each node."""
         self._reports: list[Report] = []
         self._hear: dict[str, Callable[[Member, Message], None]] = {
             "hello": self._hear_hello, "phase": self._hear_phase, "view": self._hear_view,
@@ -131,7 +131,7 @@ class Supervisor:
 
     async def _start_batch(self, nodes: list[int]) -> None:
         within_s = BOOT_S + BOOT_EACH_S * (len(self.members) + len(nodes))
-        # All are heard to their end, or one that fails would leave another half started.
+        # Wait for all boots, or a failed boot would leave another node half started.
         booted = await asyncio.gather(
             *(self._boot(node, within_s) for node in nodes), return_exceptions=True
         )
@@ -143,7 +143,7 @@ class Supervisor:
 
         def all_up_or_one_lost() -> bool:
             lost = any(self.members.get(n) is not started[n] for n in nodes)
-            # The others may wait for one in trouble: it holds the lock of the first mount.
+            # Other nodes may wait for a troubled node that holds the lock of the first mount.
             troubled = any(started[n].trouble for n in nodes)
             return lost or troubled or all(started[n].ready for n in nodes)
 
@@ -151,7 +151,7 @@ class Supervisor:
             async with asyncio.timeout(within_s):
                 await self.changes.wait_for(all_up_or_one_lost)
 
-        # First those that are a reason.
+        # Check first the nodes that caused a failure.
         def only_waited(member: Member) -> bool:
             return self.members.get(member.number) is member and not member.trouble
 
@@ -159,7 +159,7 @@ class Supervisor:
             self._check_up(member, within_s)
 
     async def _wait_noticed(self, node: int, within_s: float) -> None:
-        """Wait until nobody sees a former life of `node` any more."""
+        """Wait until no voter sees an earlier boot of `node` in its ring."""
         try:
             async with asyncio.timeout(within_s):
                 await self.changes.wait_for(lambda: not self._arbiter.not_noticed(node))
@@ -231,7 +231,7 @@ class Supervisor:
                         group.create_task(self._fencing.serve(member, self._group)),
                     ]
                     status = await virtual.process.wait()
-                    # The lines end with it, but what it said last may not have been read yet.
+                    # The lines end with the kernel, but the node's last messages may be unread.
                     await asyncio.wait(listening, timeout=LAST_WORDS_S)
                     for each in listening:
                         each.cancel()
@@ -250,7 +250,7 @@ class Supervisor:
                 self._remove(member, status)
 
     def _list_words(self) -> Iterator[str]:
-        """Yield what the nodes' kernel command lines say of the cluster."""
+        """Yield the cluster's parameters for the nodes' kernel command lines."""
         yield f"ssi.token_ms={self.spec.token_ms}"
         # A ramdisk of an older version does not know the word.
         if self.spec.addresses != (CLUSTER_ADDRESS,):
@@ -284,7 +284,7 @@ class Supervisor:
     def _remove(self, member: Member, status: int) -> None:
         del self.members[member.number]
         self.processors.forget(member.virtual.process.group)
-        # Of one that has not come up `start` tells, and of those that leave nobody need be told.
+        # `start` reports a node that has not come up, and an orderly leave needs no report.
         if member.ready and not member.going and not self._stopping and member.why != "":
             uml_log = self.place.uml_log(member.number)
             self._note_loss(member.number, member.explain_end(status, uml_log))
@@ -334,7 +334,7 @@ class Supervisor:
     async def crash(self, nodes: Collection[int], why: str = "") -> None:
         """Kill `nodes`, as a power failure would; return when they are gone.
 
-        `why` is for who has not asked for it.
+        `why` is the reason shown to users when the crash was not requested.
         """
         victims = [self.members[n] for n in nodes if n in self.members]
         for victim in victims:
@@ -347,11 +347,11 @@ class Supervisor:
         )
 
     async def stop(self, *, within_s: float = LEAVE_S) -> list[int]:
-        """Have all nodes leave in order; kill and return those that have not within the time."""
+        """Tell all nodes to leave in order; kill and return the nodes that miss the deadline."""
         self._stopping = True
         self._send_all({"is": "leave"})
         if not await self._wait_empty(within_s):
-            # Entries for a shutdown run: they have a limit of their own.
+            # init may be running its shutdown entries, which have their own time limit.
             stopping = any(member.phase == "stopping" for member in self.members.values())
             await self._wait_empty(STOPPING_S if stopping else 0)
         late = sorted(self.members)
@@ -371,7 +371,7 @@ class Supervisor:
         self.changes.tell()
 
     async def watch_switch(self) -> None:
-        """Follow the switch; raises SwitchLost at its end, without which the cluster is nothing."""
+        """Watch the switch; raises SwitchLost, which ends the cluster, when the switch ends."""
         while True:
             port = await self.switch.wait_closed()
             if port.kind is PortKind.UPLINK and port.node in self.members:
@@ -387,7 +387,7 @@ class Supervisor:
             )
         return self.members[node]
 
-    # -- what nodes say ------------------------------------------------------------------------
+    # -- messages from nodes -------------------------------------------------------------------
 
     async def _listen(self, member: Member) -> None:
         async for message in member.virtual.line.messages():
@@ -454,19 +454,19 @@ class Supervisor:
         member.trouble = get_text(message, "text")[:400]
         logger.warning("node%d: %s", member.number, member.trouble)
         if member.going and not self._stopping:
-            # It does nothing more by itself, and the others of a reboot wait for it.
+            # The node is stuck, and in a reboot the other nodes wait for its end.
             self._group.create_task(self.crash([member.number]))
         self.changes.tell()
 
     def _hear_dying(self, member: Member, message: Message) -> None:
-        """It cannot go on, and says why. It is killed, lest others wait for its end."""
+        """Kill a node that reports a fatal error, so that other nodes need not wait for its end."""
         said, room = get_text(message, "why")[:400], explain_room(self.place.state)
         member.why = f"{said}: {room}" if room else said
         self._group.create_task(self.crash([member.number]))
 
     def _hear_director(self, member: Member, message: Message) -> None:
-        """It receives for these addresses of the cluster from now on."""
-        # A ramdisk of an older version knows one, and does not name it.
+        """Make the member the director for the cluster addresses in `message`."""
+        # A ramdisk of an older version has a single address, and sends no list.
         told = (
             get_texts(message, "addresses") if "addresses" in message else [self.spec.addresses[0]]
         )
@@ -476,7 +476,7 @@ class Supervisor:
         self._group.create_task(self.publishing.serve(addresses))
 
     def _hear_no_journal(self, member: Member, _: Message) -> None:
-        """A node that mounted makes journals for all; one at a time, or they would be too many."""
+        """Ask a mounted node to add journals for all; concurrent requests would add too many."""
         mounted = [m for m in self.members.values() if m.phase in {"mounted", "ready"}]
         self._without_journal.add(member.number)
         if mounted and not self._making_journals:
@@ -488,7 +488,7 @@ class Supervisor:
         self._retry_mounts()
 
     def _retry_mounts(self) -> None:
-        """Those without a journal try again; a node has made some, or has died over it."""
+        """Tell nodes without a journal to retry; a node has added journals, or died trying."""
         self._making_journals = False
         for node in self._without_journal & self.members.keys():
             self.members[node].virtual.line.post({"is": "journals", "wanted": 0})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Faults of the virtual network: who is cut off from whom, what is dropped, what is late."""
+"""Faults of the virtual network: partitions, dropped frames and delays."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ALL: Pair = (0, 0)
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class LinkFault:
-    """What befalls frames on the way from one node to another."""
+    """The loss and delay of frames on the way from one node to another."""
 
     drop_ppm: int = 0
     delay_us: int = 0
@@ -41,7 +41,7 @@ class LinkFault:
 class Faults:
     """All faults of a network; without arguments: none.
 
-    Frames pass only inside one of `groups`; the nodes in none of them form one more.
+    Frames pass only inside one of `groups`; the unlisted nodes form one more group.
     """
 
     groups: tuple[frozenset[int], ...] = ()
@@ -60,7 +60,7 @@ class Faults:
         return self._changed(pair, {"delay_us": delay_us, "jitter_us": jitter_us})
 
     def link(self, pair: Pair) -> LinkFault:
-        """Return what befalls frames from the first to the second node of `pair`."""
+        """Return the fault for frames from the first to the second node of `pair`."""
         return self.links.get(pair) or self.links.get(ALL) or LinkFault()
 
     def _changed(self, pair: Pair, change: dict[str, int]) -> Self:
@@ -68,12 +68,12 @@ class Faults:
         links = {each: dataclasses.replace(self.link(each), **change) for each in pairs}
         merged = {**self.links, **links}
         default = merged.get(ALL, LinkFault())
-        # An entry that says what holds for all anyway is only something more to read.
+        # Drop entries that only repeat the default for all pairs.
         kept = {p: f for p, f in merged.items() if f != (LinkFault() if p == ALL else default)}
         return dataclasses.replace(self, links=kept)
 
     def to_json(self) -> dict[str, Any]:
-        """Return what `from_json` reads."""
+        """Return the faults in the format of `from_json`."""
         return {
             "groups": [sorted(group) for group in self.groups],
             "links": [
@@ -84,7 +84,7 @@ class Faults:
 
     @classmethod
     def from_json(cls, body: object) -> Self:
-        """Read what came from a socket or a file; anything unexpected is a ProtocolError."""
+        """Parse faults from a socket or a file; anything unexpected is a ProtocolError."""
         table = _table(body, {"groups", "links"})
         groups = [frozenset(_node(n) for n in _list(group)) for group in _list(table["groups"])]
         entries = [_link(entry) for entry in _list(table["links"])]
@@ -94,7 +94,7 @@ class Faults:
             raise ProtocolError(str(error)) from error
 
 
-# ---- what a person types ----
+# ---- parsing user input ----
 
 
 def parse_faults(words: Sequence[str], faults: Faults) -> Faults:
@@ -120,7 +120,7 @@ def parse_groups(words: Sequence[str]) -> tuple[frozenset[int], ...]:
 
 
 def check_groups(groups: Sequence[frozenset[int]]) -> tuple[frozenset[int], ...]:
-    """Return `groups`, or raise UsageError when one is empty or a node is in two of them."""
+    """Return `groups`, or raise UsageError when a group is empty or a node is in two groups."""
     seen: set[int] = set()
     for group in groups:
         if not group:
@@ -174,11 +174,11 @@ def _microseconds(text: str, whole: str) -> int:
     )
 
 
-# ---- what people read ----
+# ---- output for users ----
 
 
 def render_faults(faults: Faults) -> list[str]:
-    """Return lines that say what is wrong with the network on purpose."""
+    """Return lines that describe the injected faults."""
     lines = [f"partition {' | '.join(fold_nodes(group) for group in faults.groups)}"]
     if not faults.groups:
         lines = []
@@ -207,7 +207,7 @@ def _render_link(fault: LinkFault) -> str:
     return ", ".join(parts) or "no fault"
 
 
-# ---- what comes from elsewhere ----
+# ---- checking received JSON ----
 
 
 def _table(body: object, keys: set[str]) -> dict[str, Any]:

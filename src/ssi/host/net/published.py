@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ports of the host that lead into a cluster: what a person types, and reads."""
+"""Ports of the host that lead into a cluster: parsing and printing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LOOPBACK = "127.0.0.1"
 TCP, UDP = "tcp", "udp"
 
 CLUSTER = 0
-"""Stands for the cluster's own address, where else is a node."""
+"""Stands for the cluster address in place of a node number."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -55,13 +55,13 @@ class Published:
         return cls(address, *ports, matched[4] or TCP)
 
     def __str__(self) -> str:
-        """Return what names it: its end on the host."""
+        """Return the port's name: its address and number on the host."""
         address = f"[{self.address}]" if is_ipv6(self.address) else self.address
         return f"{address}:{self.host_port}{'/udp' if self.protocol == UDP else ''}"
 
 
 def parse_published(text: str) -> tuple[int, Published]:
-    """Read a port, and behind an @ the node it leads to, or ``cluster``; else that is node 1."""
+    """Parse a port and its target behind an @: a node or ``cluster``; the default is node 1."""
     port, _, target = text.partition("@")
     node = CLUSTER if target == "cluster" else parse_node(target) if target else 1
     published = Published.from_text(port)

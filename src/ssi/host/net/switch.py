@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's Ethernet switch: native/switch.c as a process, and the talk with it."""
+"""The cluster's Ethernet switch: native/switch.c as a process, and its control protocol."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SOCKET_BUFFER_BYTES = 2 << 20
 """Of each end of a node's wire. The kernel takes less (net.core.wmem_max) without complaint."""
 
 ANSWER_DEADLINE_S = 10
-"""The switch answers in microseconds; a machine that swaps, later. Beyond this it hangs."""
+"""The switch answers in microseconds, later on a swapping host. Beyond this, the switch hangs."""
 
 # Layout and numbers as in native/switch.c: struct request, struct report, struct counters.
 _REQUEST = struct.Struct("=8I")
@@ -42,7 +42,7 @@ class SwitchLost(SsiError):
 
 
 class PortKind(enum.IntEnum):
-    """What is behind a port of the switch."""
+    """The kinds of peers at the switch's ports."""
 
     NODE = 0
     UPLINK = 1
@@ -60,10 +60,10 @@ class Port:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class PortStats:
-    """What went through a port since it was plugged in; `in` is what its owner sent.
+    """A port's counters since the port was plugged in; `in` counts frames from its owner.
 
-    `malformed` has no valid length, `spoofed` another sender's address, `unknown` nobody to go to;
-    `faulted` was lost on purpose, `full` for want of room at the receiver, `held` waited for it.
+    A `malformed` frame has no valid length, `spoofed` another sender's address, `unknown` no
+    receiver. `faulted` was dropped on purpose, `full` at a full receiver; `held` waited for room.
     """
 
     frames_in: int
@@ -109,7 +109,7 @@ class Switch:
     @classmethod
     @contextlib.asynccontextmanager
     async def running(cls) -> AsyncIterator[Self]:
-        """Start a switch, and end it on leaving; it ends by itself when this process does."""
+        """Run a switch for the duration of the block; the switch also ends with this process."""
         path = await asyncio.to_thread(native.program, "switch")
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with ours:
@@ -163,13 +163,13 @@ class Switch:
         await self._ask(_DETACH, port)
 
     async def direct(self, node: int) -> None:
-        """Have `node` receive for the cluster's addresses while it has its port; 0: nobody."""
+        """Make `node` the director while the node has its port; 0 means no director."""
         await self._ask(_DIRECT, Port(PortKind.NODE, node))
 
     async def lead_out(self, address: str | None, way: int) -> None:
-        """Have what this address of the cluster sends take the cluster's way out `way`.
+        """Route packets from this cluster address through the cluster's way out `way`.
 
-        None: nothing takes it any more.
+        With None, no address uses that way out any more.
         """
         packed = (_MAPPED + pack(address))[-16:] if address else bytes(16)
         await self._ask(_SOURCE, Port(PortKind.CLUSTER, way), *struct.unpack("=4I", packed))
@@ -177,25 +177,25 @@ class Switch:
     async def publish(self, protocol: int, number: int, way: int, source: int = 0) -> None:
         """Have answers from this port take the cluster's way out `way`.
 
-        They are from the address whose own way out is `source`; 0 as `way`: they take that.
+        `source` is the way out of the answers' address; with 0 as `way`, the answers take `source`.
         """
         await self._ask(_PUBLISH, Port(PortKind.CLUSTER, way), protocol << 16 | number, source)
 
     async def apply(self, faults: Faults) -> None:
-        """Put `faults` into effect, all at once, instead of those before."""
+        """Replace the current faults with `faults`, all at once."""
         nowhere = Port(PortKind.NODE, 0)
         await self._ask(_CLEAR, nowhere)
         for number, group in enumerate(faults.groups, start=1):
             for node in group:
                 await self._ask(_GROUP, Port(PortKind.NODE, node), number)
-        # ALL is (0, 0) and so comes first: the switch overwrites every pair with it.
+        # ALL is (0, 0) and so comes first: the switch overwrites every pair with that fault.
         for (sender, receiver), fault in sorted(faults.links.items()):
             values = receiver, fault.drop_ppm, fault.delay_us, fault.jitter_us
             await self._ask(_LINK, Port(PortKind.NODE, sender), *values)
         await self._ask(_COMMIT, nowhere)
 
     async def stats(self) -> dict[Port, PortStats]:
-        """Return what each port has carried."""
+        """Return the counters of each port."""
         ports = sorted(self._ports, key=lambda port: (port.kind, port.node))
         return {port: (await self._ask(_STATS, port)).stats for port in ports}
 
@@ -243,14 +243,14 @@ class Switch:
         return report
 
     def _forget_closing(self, port: Port) -> None:
-        """Nobody is told of the end of a port whose node has another one by now, or wants none."""
+        """Discard pending close events of a port that has been reattached or detached."""
         events = [self._closed.get_nowait() for _ in range(self._closed.qsize())]
         for event in events:
             if event != port:
                 self._closed.put_nowait(event)
 
     def _note(self, kind: int, port: Port, error: int) -> None:
-        """Raise what the switch refused, or remember which ports there are."""
+        """Raise the switch's error, or update the set of ports."""
         if error == errno.EEXIST:
             raise SsiError(f"node{port.node} has a port on the switch already")
         if error:
@@ -262,7 +262,7 @@ class Switch:
             self._ports.add(port)
 
     def _read(self) -> None:
-        """Take one message from the switch; an empty one is its end."""
+        """Receive one message from the switch; an empty message means that the switch ended."""
         try:
             message = self._control.recv(_REPORT.size + 1)
         except BlockingIOError:
@@ -282,12 +282,12 @@ class Switch:
             self._closed.put_nowait(report.port)
         elif self._answers:
             answer = self._answers.popleft()
-            # Done before its answer: whoever asked was cancelled.
+            # The future is done already if the caller was cancelled.
             if not answer.done():
                 answer.set_result(report)
 
     def _lose(self, why: str) -> SwitchLost:
-        """Give up on the switch: all who wait are told."""
+        """Give up on the switch: fail all pending requests and waits."""
         if not self._lost:
             asyncio.get_running_loop().remove_reader(self._control)
             self._lost = SwitchLost(f"the network switch (process {self.pid}): {why}")

@@ -24,7 +24,7 @@ START_DEADLINE_S = 10
 
 
 class NoUplink(SsiError):
-    """The nodes have no way out: passt is missing, or it cannot run here. They can do without."""
+    """The nodes have no way out: passt is missing or cannot run here. The nodes still work."""
 
     code = "no-uplink"
 
@@ -37,7 +37,7 @@ class PortTaken(SsiError):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Way:
-    """A way out: where it is plugged in, and for which address."""
+    """A way out: its port on the switch, and the address that it serves."""
 
     port: Port
     address: str
@@ -75,7 +75,7 @@ def passt_argv(passt: str, way: Way, fd: int, ports: Sequence[Published]) -> lis
     argv = [
         passt,
         "--foreground", "--quiet",
-        # Its end is passt's end: nothing is left when the switch dies, however that comes about.
+        # passt ends when this socket closes, so passt never outlives the switch.
         "--fd", str(fd),
         "--address", way.address,
         "--gateway", way.gateway, "--mac-addr", way.gateway_mac,
@@ -89,14 +89,14 @@ def passt_argv(passt: str, way: Way, fd: int, ports: Sequence[Published]) -> lis
     ]  # fmt: skip
     has_udp = any(port.protocol == UDP for port in ports)
     if ports and way.port.kind is PortKind.CLUSTER:
-        # Nothing else comes here, and passt takes 4 or 11 MB less.
+        # No other protocol takes this way out, and passt takes 4 or 11 MB less.
         argv += ["--no-tcp" if has_udp else "--no-udp"]
-        if not addresses.is_ipv6(way.address):  # its questions for neighbours are ICMP
+        if not addresses.is_ipv6(way.address):  # IPv6 neighbour discovery needs ICMP
             argv += ["--no-icmp"]
     if not has_udp:
-        # The gateway would lead to the host's loopback, where services listen that trust whoever
-        # gets there. For answers over UDP the older passt needs that; the switch lets nothing else
-        # get there.
+        # The gateway would lead to the host's loopback, where services trust every client. The
+        # older passt needs that mapping for answers over UDP; the switch then lets only these
+        # answers reach the gateway.
         argv += ["--no-map-gw"]
     for port in ports:
         argv += [f"--{port.protocol}-ports", f"{port.address}/{port.host_port}:{port.inner_port}"]
@@ -107,7 +107,7 @@ def passt_argv(passt: str, way: Way, fd: int, ports: Sequence[Published]) -> lis
 async def uplinked(
     switch: Switch, way: Way, ports: Sequence[Published] = ()
 ) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Have `way` lead out while inside; yields its passt. Raises NoUplink or PortTaken.
+    """Run a passt for `way` during the block; yields the process. Raises NoUplink or PortTaken.
 
     No parent-death signal: the kernel clears it when passt enters its user namespace.
     """
@@ -133,13 +133,13 @@ async def uplinked(
             yield process
         finally:
             await _end(process)
-            # Its closing is no event to anyone who left this block.
+            # Detach, so that the switch reports no close event after the caller has left the block.
             with contextlib.suppress(SwitchLost):
                 await switch.detach_stream(way.port)
 
 
 def _check_free(port: Published) -> None:
-    """Raise PortTaken if `port` is one for UDP that somebody has: passt would share it."""
+    """Raise PortTaken if `port` is a UDP port in use: passt would share that port."""
     if port.protocol != UDP:
         return
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -183,14 +183,14 @@ async def _read_exactly(stream: socket.socket, count: int) -> bytes:
 
 
 def _mac_of(way: Way) -> bytes:
-    """Return who asks: to him passt sends. Of frames for the cluster the switch changes that."""
+    """Return the MAC address that passt sends to; the switch rewrites it in cluster frames."""
     return bytes.fromhex(addresses.node_mac(way.port.node).replace(":", ""))
 
 
 def link_address(address: str) -> bytes:
-    """Return a link-local address for one of the cluster's, with the same checksum.
+    """Return a link-local address with the same checksum as the cluster address `address`.
 
-    What comes from the host's own ::1 passt sends to such an address, the last that it has seen.
+    passt sends traffic from the host's own ::1 to the last link-local address that it has seen.
     """
     words = struct.unpack(">8H", addresses.pack(address))
     return struct.pack(">H10xHH", 0xFE80, (sum(words[:-1]) - 0xFE80) % 0xFFFF, words[-1])
@@ -212,12 +212,12 @@ def _arp_question(way: Way) -> bytes:
 
 
 def _explain(log: IO[bytes], ports: Sequence[Published]) -> SsiError:
-    """Return the error that passt's last words mean."""
+    """Return the error for passt's last message."""
     log.seek(0)
     lines = [
         line.strip()
         for line in log.read().decode(errors="replace").splitlines()
-        if line.strip() and not line.startswith("Failed to send")  # to a system log nobody runs
+        if line.strip() and not line.startswith("Failed to send")  # to a missing system log
     ]
     why = lines[-1] if lines else "it ended without a word"
     for port in ports:

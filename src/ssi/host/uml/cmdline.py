@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The command line of a virtual node: a pure function of its wishes."""
+"""The command line of a virtual node: a pure function of its spec."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssi.common.addresses import wire_argument
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class NodeSpec:
-    """What a virtual node is made of."""
+    """The files and settings of a virtual node."""
 
     node: int
     kernel: Path
@@ -23,7 +23,7 @@ class NodeSpec:
     umid: str
     uml_dir: Path
     guarded: bool = False
-    """Whether its users are kept out of its kernel's memory."""
+    """Whether the node's users are kept out of its kernel's memory."""
     extra: tuple[str, ...] = ()
 
 
@@ -32,12 +32,12 @@ class NodeWires:
     """Descriptors that the UML process inherits."""
 
     console: tuple[int, ...]
-    """Its input and its output."""
+    """The console's input and output."""
     line: int
     fence: int
-    """Of the line by which the node asks for another one's death."""
+    """The line on which the node requests the fencing of another node."""
     streams: int
-    """Of the line that carries the streams of commands."""
+    """The line that carries the streams of commands."""
     network: int
     notify: Path
 
@@ -51,7 +51,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         f"umid={spec.umid}",
         f"uml_dir={spec.uml_dir}",
         f"initrd={spec.ramdisk}",
-        # c: several nodes write to it, each knows what the others do; DLM sees to that.
+        # c: several nodes write to the disk; DLM coordinates their writes.
         f"ubd0c={spec.root}",
         f"ubd1={spec.swap}",
         wire_argument(spec.node, wires.network),
@@ -62,7 +62,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         # With seccomp a system call takes a fraction of the time that it takes with ptrace, but a
         # process can reach all of its kernel's memory (arch/um/os-Linux/start_up.c).
         "seccomp=off" if spec.guarded else "seccomp=on",
-        # A node that panics or reboots must end: its death is what the others wait for.
+        # A node that panics or reboots must end: the other nodes wait for its death.
         "panic=-1", "noreboot",
         "quiet",
         f"ssi.node={spec.node}",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node's console: everything it says is logged; people attach to it and leave again."""
+"""A node's console: all output is logged; clients attach and detach."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 KEPT = 32 * 1024
-"""Bytes of the past that somebody who attaches is shown."""
+"""Bytes of past output that a newly attached client receives."""
 
 BEHIND = 1 << 20
-"""Bytes that may wait for somebody who does not read before he is left out."""
+"""Bytes that may be pending for a client that does not read; further output is dropped."""
 
 Watcher = Callable[[bytes], None]
 
@@ -23,9 +23,9 @@ class Console:
     """The host's end of a node's console."""
 
     def __init__(self, log: Path) -> None:
-        """Make the console; `uml_ends` are for the UML process, closed once it has them."""
+        """Make the console; the caller closes `uml_ends` once the UML process has them."""
         # Pipes: UML writes an echo byte by byte, and a socket has no room for more than 300 writes.
-        # What finds no room is not echoed until the next key, if at all.
+        # A byte that finds no room is not echoed until the next key, if at all.
         uml_input, self._typing = os.pipe()
         self._saying, uml_output = os.pipe()
         self.uml_ends: tuple[int, ...] = (uml_input, uml_output)
@@ -62,11 +62,11 @@ class Console:
 
     @property
     def past(self) -> bytes:
-        """The last things it said."""
+        """The console's most recent output."""
         return b"".join(self._past)[-KEPT:]
 
     def attach(self, watcher: Watcher) -> None:
-        """Call `watcher` with what the console says from now on."""
+        """Call `watcher` with the console's output from now on."""
         self._watchers.add(watcher)
 
     def detach(self, watcher: Watcher) -> None:
@@ -75,7 +75,7 @@ class Console:
 
     def type(self, data: bytes) -> None:
         """Type `data` at the console."""
-        # A terminal nobody reads holds 4 KB; who types on gets no more in, as on a real one.
+        # An unread terminal holds 4 KB; excess input is dropped, as on a real terminal.
         self._typed += data[: max(0, KEPT - len(self._typed))]
         self._flush()
 
@@ -85,7 +85,7 @@ class Console:
             sent = os.write(self._typing, self._typed) if self._typed else 0
         except BlockingIOError:
             sent = 0
-        except OSError:  # nobody hears it any more
+        except OSError:  # the UML process has closed its end
             sent = len(self._typed)
         del self._typed[:sent]
         if self._typed:
@@ -94,13 +94,13 @@ class Console:
             loop.remove_writer(self._typing)
 
     def close_uml_ends(self) -> None:
-        """Close what the UML process has by now, or will never have."""
+        """Close the UML process's pipe ends, after that process has started or failed to."""
         for end in self.uml_ends:
             os.close(end)
         self.uml_ends = ()
 
     def close(self) -> None:
-        """End it; the log is whole."""
+        """Log the remaining output and close the console."""
         self._read()
         self.close_uml_ends()
         loop = asyncio.get_running_loop()

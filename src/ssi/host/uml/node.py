@@ -29,10 +29,10 @@ class VirtualNode:
     fence: Line
     streams: Line
     panic: str = ""
-    """What its kernel said when it died of itself."""
+    """The kernel's message when the kernel panicked or hung."""
 
     def hear(self, notification: Notification) -> None:
-        """Take what the kernel itself notified."""
+        """Record a notification from the kernel."""
         if notification.kind in {Kind.PANIC, Kind.HANG}:
             self.panic = notification.text
 
@@ -50,11 +50,11 @@ async def _open_line(stack: contextlib.ExitStack) -> tuple[Line, socket.socket]:
 async def run_node(
     spec: NodeSpec, *, network: socket.socket, held: int, console_log: Path, uml_log: Path
 ) -> AsyncIterator[VirtualNode]:
-    """Run a virtual node. Leaving kills what is left of it and returns when that is gone.
+    """Run a virtual node. Leaving the block kills the node's processes and waits for their end.
 
-    `network` is its end of the wire to the switch. It is closed here, so that the kernel holds
-    the only copy and the switch sees the end of the node. `held` is a descriptor that the kernel
-    inherits and keeps until it ends.
+    `network` is the node's end of the wire to the switch. This function closes `network`, so that
+    the kernel holds the only copy and the switch sees the end of the node. `held` is a descriptor
+    that the kernel inherits and keeps until it ends.
     """
     with contextlib.ExitStack() as stack:
         stack.callback(network.close)

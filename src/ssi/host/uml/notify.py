@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a UML kernel itself tells the host: that it panics, or hangs."""
+"""Notifications from a UML kernel to the host: panics and hangs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Notification:
 
 
 def parse_notification(datagram: bytes) -> Notification | None:
-    """Return what `datagram` says, None for what is no notification."""
+    """Return the notification in `datagram`, None for an invalid datagram."""
     if len(datagram) < HEADER.size:
         return None
     magic, _, kind, length = HEADER.unpack_from(datagram)

@@ -32,7 +32,7 @@ def group_members(group: int) -> list[int]:
         try:
             fields = Path(f"/proc/{entry}/stat").read_text().rpartition(")")[2].split()
         except OSError:
-            continue  # it has just ended
+            continue  # the process has just ended
         state, group_of_it = fields[0], int(fields[2])
         if group_of_it == group and state not in "ZX":
             pids.append(int(entry))
@@ -40,7 +40,7 @@ def group_members(group: int) -> list[int]:
 
 
 async def kill_group(group: int) -> None:
-    """Kill process group `group`, and return when no process of it lives.
+    """Kill process group `group`, and return when all its processes have ended.
 
     UML runs a node's processes as host processes: killing the first alone leaves the others,
     which may still have writes to the shared disk under way.
@@ -48,7 +48,7 @@ async def kill_group(group: int) -> None:
     while group_members(group):
         with contextlib.suppress(ProcessLookupError):
             os.killpg(group, signal.SIGKILL)
-        await asyncio.sleep(0.005)  # a killed process is gone when it is gone: nothing tells us
+        await asyncio.sleep(0.005)  # the kernel does not report the end of a group
     reap_group(group)
 
 
@@ -69,7 +69,7 @@ class UmlProcess:
     async def start(
         cls, argv: Sequence[str], *, pass_fds: Sequence[int], log: IO[bytes]
     ) -> UmlProcess:
-        """Start `argv` as the leader of a new process group; its own words go to `log`."""
+        """Start `argv` as the leader of a new process group; its output goes to `log`."""
         process = await asyncio.create_subprocess_exec(
             *argv, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
             pass_fds=pass_fds, start_new_session=True,
@@ -83,13 +83,13 @@ class UmlProcess:
         return self._process.pid
 
     async def wait(self) -> int:
-        """Wait until the kernel has ended and nothing of it is left; return its status."""
+        """Wait until the kernel and all its processes have ended; return its status."""
         status = await self._process.wait()
         await kill_group(self.group)
         return status
 
     async def kill(self) -> None:
-        """Kill it; return when nothing of it is left."""
+        """Kill the kernel; return when all its processes have ended."""
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.group, signal.SIGKILL)
         await self.wait()
