@@ -110,7 +110,7 @@ def _connect() -> socket.socket:
         line.connect(str(FOLDER / frames.SOCKET_NAME))
         data = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         if _CREDENTIALS.unpack(data)[1] != SERVER_UID:
-            raise ProtocolError(f"who listens in {FOLDER} is not the node daemon")
+            raise ProtocolError(f"the listener in {FOLDER} is not the node daemon")
     except BaseException:
         line.close()
         raise
@@ -183,7 +183,9 @@ def _ask(*words: str, again: bool = True) -> str:
                 return _read_answer(line, frame)
         except ConnectionError as error:
             if not again:
-                raise DaemonRestarted("the node daemon has ended; it may be done or not") from error
+                raise DaemonRestarted(
+                    "the node daemon has ended; the outcome is unknown"
+                ) from error
         _wait_step(deadline)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi add`: boot more nodes of a running cluster; those that are up are passed over."""
+"""`ssi add`: boot more nodes of a running cluster; nodes that are up are skipped."""
 
 from __future__ import annotations
 

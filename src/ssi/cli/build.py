@@ -22,16 +22,16 @@ SHOWN = {
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("what", nargs="?", choices=tuple(MADE), default="all",
-                        help="what to build (default all)")  # fmt: skip
+                        help="the images to build (default all)")  # fmt: skip
     parser.add_argument("--source", type=Path, metavar="PATH",
                         help="kernel sources: a tarball or a tree, not Debian's")  # fmt: skip
     parser.add_argument("--suite", default="trixie", help="the root's Debian (default trixie)")
     parser.add_argument("--include", default="", metavar="PACKAGE,…", help="packages to add")
     parser.add_argument("--recipe", type=Path, metavar="FOLDER",
                         help="how another distribution becomes the root")  # fmt: skip
-    parser.add_argument("--force", action="store_true", help="build what is not stale, too")
+    parser.add_argument("--force", action="store_true", help="rebuild fresh images, too")
     parser.add_argument("--status", action="store_true",
-                        help="only say what would be built, and why")  # fmt: skip
+                        help="only show which images are stale, and why")  # fmt: skip
     add_json(parser)
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi clean`: remove what a crash of this machine, or of a supervisor, left behind.
+"""`ssi clean`: remove the leftovers of a crash of this machine or of a supervisor.
 
-Running clusters are not touched, and roots of stopped ones are kept unless --kept says otherwise.
+Running clusters are not touched, and stopped clusters keep their roots unless --kept is given.
 """
 
 from __future__ import annotations

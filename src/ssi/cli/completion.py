@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi completion`: what makes a shell complete verbs, options, nodes and clusters.
+"""`ssi completion`: print a script that makes a shell complete verbs, options, nodes and clusters.
 
-Load it with `eval "$(ssi completion bash)"`.
+Load the script with `eval "$(ssi completion bash)"`.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ BASH = """
 _ssi() {
   local i ssi=${COMP_WORDS[0]}
   for ((i = 1; i < COMP_CWORD; i++)); do
-    # What follows is a command for the node, of which this host knows nothing.
+    # The remaining words are a command for the node, of which this host knows nothing.
     if [[ ${COMP_WORDS[i]} == -- ]]; then return 0; fi
   done
   case ${ssi##*/} in

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi console`: attach to a node's console. Ctrl-] detaches; the node does not notice.
 
-After a reboot it is attached again.
+The command attaches again after a reboot.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi cp`: copy files between this host and a node, with modes and times.
 
-NODE:PATH is a file of the node, any other word one of this host (write ./a:b for a name with a
-colon). Paths of a node begin at /root. All nodes have one root: it matters which node is named only
-for what each has for itself, as /run. A file appears under its name when it is whole. Copies belong
-to whoever copies: to root in the nodes.
+NODE:PATH is a file of the node, any other word a file of this host (write ./a:b for a name with a
+colon). Paths of a node begin at /root. All nodes have one root: the choice of node matters only
+for node-local folders such as /run. A file appears under its name once complete. Copies belong
+to the copying user: to root in the nodes.
 
   ssi cp notes.txt 1:                ssi cp -r project 1:/srv/
   ssi cp 2:/etc/hosts .              ssi cp -r 1:/var/log logs
@@ -25,7 +25,7 @@ from ssi.host.cluster.spec import choose_running
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("-r", "-R", "--recursive", action="store_true",
-                        help="copy folders with all that is in them")  # fmt: skip
+                        help="copy folders with their contents")  # fmt: skip
     parser.add_argument("sources", metavar="SOURCE", nargs="+")
     parser.add_argument("target", metavar="TARGET")
 

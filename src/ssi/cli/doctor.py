@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi doctor`: what this machine lacks for clusters to be built and run, and the remedies.
+"""`ssi doctor`: check this machine's requirements for clusters, and show the remedies.
 
-Things are there to run clusters, to build images, or to test; extra ones make something better, and
-those on offer are a matter of taste.
+A requirement serves to run clusters, to build images, or to test. An "extra" item improves a
+feature, and an "offer" item is a matter of taste.
 
-The exit status is 1 when something is missing that is needed.
+The exit status is 1 when a requirement for running or building is missing.
 """
 
 from __future__ import annotations

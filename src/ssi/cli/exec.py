@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi exec`: run a command in a node; streams and exit status are passed on.
 
-The command gets this standard input, as with ssh: in a loop that reads a pipe give -n. Of a file it
-takes what it reads and no more. In the background it leaves the terminal alone.
+The command gets this standard input, as with ssh: in a loop that reads a pipe give -n. From a file,
+`ssi exec` consumes only the bytes that the command reads. In the background, `ssi exec` does not
+read the terminal.
 
-For a shell, an editor or a password it needs a terminal: ssi exec -it NODE -- CMD. Every key then
+A shell, an editor or a password prompt needs a terminal: ssi exec -it NODE -- CMD. Every key then
 goes to the node; Enter ~ . leaves a command that does not answer.
 
-Several nodes (1-3, all) run it at once, as `onall` does: what they print alike is shown once.
+Several nodes (1-3, all) run the command at once, as `onall` does: identical output is shown once.
 
 Exit status: the command's own (128 + N when signal N ended it); 69 when the node was lost or is not
 up; 124 after the time of --timeout.
@@ -29,11 +30,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     given = parser.add_mutually_exclusive_group()
     given.add_argument("-i", "-it", "--tty", action="store_true", dest="terminal",
-                       help="give it a terminal, which this one shows")  # fmt: skip
-    given.add_argument("-n", "--no-input", action="store_true", help="give it no standard input")
+                       help="give the command a terminal, shown in this terminal")  # fmt: skip
+    given.add_argument("-n", "--no-input", action="store_true", help="give the command no input")
     parser.add_argument("-t", "--timeout", metavar="S", type=float, help="give up after S seconds")
     parser.add_argument("--ramdisk", action="store_true",
-                        help="run it in the ramdisk, not in the userland")  # fmt: skip
+                        help="run the command in the ramdisk, not in the userland")  # fmt: skip
     parser.add_argument("node", metavar="NODE")
     parser.add_argument("argv", metavar="-- CMD", nargs=argparse.REMAINDER)
 
@@ -52,7 +53,7 @@ def run(args: argparse.Namespace) -> int:
         raise NodeLost(f"no node of cluster {place.id} is up")
     if len(nodes) > 1:
         if args.terminal or args.ramdisk:
-            raise UsageError("only one node can do that at a time", hint="name one")
+            raise UsageError("only one node can do that at a time", hint="name one node")
         argv = ["onall", "-n", fold_nodes(nodes), "--", *argv]
     manner = Manner(
         ramdisk=args.ramdisk, input=not args.no_input, terminal=args.terminal,

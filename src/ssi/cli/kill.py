@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi kill`: send a signal to processes of a cluster, whichever node they are on.
 
-It is done by kill(1) of the lowest node that is up, whose error lines and exit status these are.
+The command runs kill(1) on the lowest node that is up, and passes on its errors and exit status.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ OWN = "ssi exec NODE -- kill PID"
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("-s", "--signal", metavar="SIGNAL", default="TERM",
-                        help="its name or number (default TERM; 0 only asks)")  # fmt: skip
-    parser.add_argument("pids", metavar="PID", nargs="+", help="as `ssi ps` shows it")
+                        help="a signal's name or number (default TERM; 0 only checks)")  # fmt: skip
+    parser.add_argument("pids", metavar="PID", nargs="+", help="a PID from `ssi ps`")
 
 
 def parse_pid(text: str, hint: str = OWN) -> int:
@@ -33,7 +33,7 @@ def parse_pid(text: str, hint: str = OWN) -> int:
     `hint` is the advice for a PID below FIRST_PID, which is local to each node.
     """
     if not re.fullmatch("[0-9]{1,7}", text):
-        raise UsageError(f"{text!r} is no PID", hint="`ssi ps` shows them")
+        raise UsageError(f"{text!r} is no PID", hint="`ssi ps` shows the PIDs")
     if int(text) < FIRST_PID:
         raise UsageError(f"process {text} is each node's own", hint=hint)
     return int(text)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi logs`: what the nodes' daemons and the supervisor have said, in order of time.
+"""`ssi logs`: show the logs of the nodes' daemons and of the supervisor, in order of time.
 
-Each line has its time (UTC), its node, the number of that node's view of the cluster (0 before it
-has one), the program, and what that said. Logs of stopped clusters and of nodes that died are kept.
+Each line has its time (UTC), its node, the number of that node's view of the cluster (0 before the
+first view), the program, and the message. Logs of stopped clusters and of nodes that died are kept.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-c", "--cluster", metavar="CLUSTER", type=parse_cluster,
                         help="the cluster meant, running or stopped")  # fmt: skip
     parser.add_argument("-f", "--follow", action="store_true",
-                        help="go on with what comes, until Ctrl-C")  # fmt: skip
+                        help="print new lines until Ctrl-C")  # fmt: skip
     parser.add_argument("-n", "--lines", metavar="LINES", type=int, default=None,
                         help=f"only the last LINES (all; {FOLLOWED} with -f)")  # fmt: skip
     parser.add_argument("--since", metavar="WHEN", default=None,

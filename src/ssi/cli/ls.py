@@ -18,7 +18,7 @@ from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-v", "--verbose", action="store_true", help="a line for each node")
     parser.add_argument("-a", "--all", action="store_true",
-                        help="also those that are stopped and have kept their root")  # fmt: skip
+                        help="also stopped clusters that have kept their root")  # fmt: skip
     add_json(parser)
 
 
@@ -96,7 +96,7 @@ def _print_lost(clusters: list[dict[str, Any]]) -> None:
         for loss in lost:
             print_line(f"{cluster['id']}: {loss}")
         nodes = " ".join(str(loss.node) for loss in lost)
-        print_line(f"`ssi add {cluster['id']} {nodes}` starts what was lost again")
+        print_line(f"`ssi add {cluster['id']} {nodes}` restarts the lost nodes")
 
 
 def _list_nodes(clusters: list[dict[str, Any]]) -> list[dict[str, str]]:

@@ -34,11 +34,11 @@ VERBS = {
     "top": "show nodes, processes and events in this terminal",
     "web": "show the cluster in a browser",
     "events": "print nodeups, nodedowns, takeovers and moves",
-    "logs": "show what nodes and supervisor said, in order",
+    "logs": "show the logs of nodes and supervisor, in order",
     "publish": "lead ports of this host to the cluster's address",
     "net": "cut, slow down and heal the virtual network",
-    "doctor": "say what this machine lacks",
-    "clean": "remove what a crash left",
+    "doctor": "check this machine's requirements",
+    "clean": "remove the leftovers of a crash",
     "completion": "print a shell's completion script",
 }
 """The verbs and their summaries, in the order of `ssi -h`; each verb is a module here."""

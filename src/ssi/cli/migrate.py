@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi migrate`: move processes of a cluster to a node, wherever they are.
 
-It is done by migrate of the lowest node that is up, whose error lines and exit status these are.
+The command runs migrate on the lowest node that is up, and passes on its errors and exit status.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from ssi.host.cluster.processes import list_ready
 from ssi.host.cluster.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
 
-OWN = "it stays there; `ssi ps` shows what can move"
+OWN = "the process stays there; `ssi ps` shows the processes that can move"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("-w", "--whole", action="store_true",
-                        help="with all their memory before they go on")  # fmt: skip
+                        help="copy all memory before the processes resume")  # fmt: skip
     whom = parser.add_mutually_exclusive_group()
     whom.add_argument("-g", "--group", dest="kind", action="store_const", const="-g",
-                      help="PID is a process group's number: all that are in it")  # fmt: skip
+                      help="PID is a process group's number: move the whole group")  # fmt: skip
     whom.add_argument("-s", "--session", dest="kind", action="store_const", const="-s",
-                      help="PID is a session's number: all that are in it")  # fmt: skip
-    parser.add_argument("node", metavar="NODE", type=parse_node, help="where they are to go on")
-    parser.add_argument("pids", metavar="PID", nargs="+", help="as `ssi ps` shows it")
+                      help="PID is a session's number: move the whole session")  # fmt: skip
+    parser.add_argument("node", metavar="NODE", type=parse_node, help="the target node")
+    parser.add_argument("pids", metavar="PID", nargs="+", help="a PID from `ssi ps`")
 
 
 def run(args: argparse.Namespace) -> int:

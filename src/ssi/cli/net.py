@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi net`: partitions, losses and delays of the virtual network, on purpose.
 
-partition 1,2 3   frames pass only inside a group; the nodes named in none are one more
+partition 1,2 3   frames pass only inside a group; the unlisted nodes form one more group
 drop 1 2 10%      lose frames between two nodes, both ways (or: drop all 10%)
 delay all 50ms±10ms
 heal              no faults any more
-show              what is in effect
+show              print the current faults
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def run(args: argparse.Namespace) -> int:
         answer = client.ask(place, {"do": "net", "faults": faults.to_json()})
         named = {node for group in faults.groups for node in group}
         if absent := named - list_nodes(place):
-            talk(f"node {fold_nodes(absent)} is not up: this holds as soon as it is")
+            talk(f"node {fold_nodes(absent)} is not up: the partition applies once it starts")
     if args.json:
         print_json(answer)
         return 0

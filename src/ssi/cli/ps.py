@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi ps`: the processes of people on all nodes of a cluster, each once, where it runs.
+"""`ssi ps`: list users' processes on all nodes of a cluster, each once, with its current node.
 
-What each node has for itself is not shown without --all: its kernel's threads, the daemons of its
-ramdisk (both with PIDs below 32768, another process's on each node), and what serves them.
-A terminal shows as much of a command as it has room for.
+Only --all shows each node's own processes: kernel threads, the ramdisk's daemons (both with PIDs
+below 32768, which name a different process on each node), and their helpers.
+On a terminal, commands are truncated to fit.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ UNAVAILABLE = 69
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("cluster", metavar="CLUSTER", nargs="?", type=parse_cluster)
     parser.add_argument("-a", "--all", action="store_true",
-                        help="also what each node has for itself: threads, daemons")  # fmt: skip
+                        help="also each node's kernel threads and daemons")  # fmt: skip
     add_json(parser)
 
 

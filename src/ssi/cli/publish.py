@@ -46,7 +46,7 @@ def run(args: argparse.Namespace) -> int:
         if "@" in text:
             raise UsageError(
                 f"{text!r}: all ports lead to the cluster's address here",
-                hint="those that lead to a node are given to `ssi start`",
+                hint="ports that lead to a node are given to `ssi start`",
             )
         Published.from_text(text)
     answer = ask(choose_running(cluster), {"do": "publish", "ports": ports, "remove": args.remove})

@@ -36,7 +36,7 @@ def require_node(place: ClusterPlace, node: int) -> None:
     if node not in list_nodes(place):
         raise NodeLost(
             f"node{node} is not up in cluster {place.id}",
-            hint=f"start it with `ssi add {place.id} {node}`",
+            hint=f"start the node with `ssi add {place.id} {node}`",
         )
 
 

@@ -37,15 +37,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-i", "--initrd", type=Path, metavar="RAMDISK", help="ramdisk")
     parser.add_argument("-m", "--memory", metavar="MB", help=f"memory of each node ({MEMORY_MB})")
     parser.add_argument("-c", "--cluster", type=parse_cluster, default=FIRST_ID,
-                        help=f"its number (default {FIRST_ID})")  # fmt: skip
+                        help=f"the cluster's number (default {FIRST_ID})")  # fmt: skip
     parser.add_argument("--new", action="store_true", help="take a cluster number not used so far")
-    parser.add_argument("--fresh", action="store_true", help="discard the root it has kept")
+    parser.add_argument("--fresh", action="store_true", help="discard the cluster's kept root")
     parser.add_argument("-p", "--publish", metavar="[ADDR:]PORT[:INNERPORT][@NODE|@cluster]",
                         action="append", default=[],
-                        help="lead a port of this host to one of a node (1) or of the cluster's "
+                        help="lead a port of this host to a port of a node (1) or of the cluster's "
                              "address; see `ssi publish`")  # fmt: skip
     parser.add_argument("--address", type=parse_cluster_address, action="append",
-                        help=f"one of the whole cluster's ({CLUSTER_ADDRESS}); there may be "
+                        help=f"a cluster address ({CLUSTER_ADDRESS}); there may be "
                              "several")  # fmt: skip
     parser.add_argument("--guarded", action="store_true",
                         help="keep nodes' users out of the kernels' memory (slower)")  # fmt: skip

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi stop`: take a cluster down in order, or only some of its nodes.
 
-What runs on such a node goes to others first, if it can move. What has not left within the time is
-killed.
+When only some nodes stop, their movable processes first move to other nodes. A node that has not
+left within the timeout is killed.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ def check(choice: str) -> None:
     if choice in {"xterm", "tmux"} and (obstacle := _obstacle(choice)):
         raise UsageError(
             f"--console {choice}: {obstacle}",
-            hint="leave it out, and attach with `ssi console NODE`",
+            hint="omit the option, and attach with `ssi console NODE`",
         )
 
 

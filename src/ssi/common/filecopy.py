@@ -61,7 +61,7 @@ class Copy:
                     name = Path(path).name.strip(".") and Path(path).name
                     target = Path(path).resolve(strict=True)
                     if target.is_dir() and not recursive:
-                        self.complain(path, "is a folder; -r copies it with all that is in it")
+                        self.complain(path, "is a folder; -r copies it with its contents")
                     else:
                         self._send(archive, target, name or target.name or "root")
                 except OSError as error:
@@ -95,7 +95,7 @@ class Copy:
                 raise
             except OSError as error:
                 # The stream is in the midst of this file: the other end must not go on.
-                raise CopyError(f"{path}: it changed while it was read ({error})") from error
+                raise CopyError(f"{path}: the file changed while it was read ({error})") from error
 
     # -- the receiver --------------------------------------------------------------------------
 

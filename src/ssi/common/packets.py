@@ -102,7 +102,7 @@ class Parser:
             magic, kind, number, length = _HEAD.unpack_from(self._data, start)
             if magic != _MAGIC or length > MAX_DATA or kind not in _KINDS:
                 self._data.clear()
-                raise ProtocolError("what has come is no packet")
+                raise ProtocolError("the received data is no packet")
             end = start + _HEAD.size + length
             if len(self._data) < end:
                 break

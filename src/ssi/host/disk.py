@@ -25,7 +25,7 @@ def explain_full_disk(path: Path) -> Iterator[None]:
             raise
         raise SsiError(
             f"no room left on the disk that holds {path.parent}",
-            hint="free some, or point XDG_STATE_HOME and XDG_CACHE_HOME to a larger disk",
+            hint="free some space, or point XDG_STATE_HOME and XDG_CACHE_HOME to a larger disk",
         ) from error
 
 

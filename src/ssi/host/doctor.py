@@ -113,16 +113,16 @@ def _check_room() -> Iterator[Check]:
     available = _available_memory_mib()
     yield _check(
         "memory", Need.RUN,
-        None if available >= wanted else f"{available} MiB available, {wanted} are too few nodes'",
+        None if available >= wanted else f"{available} MiB available, {wanted} are needed",
         f"{available} MiB available, a node takes up to {NODE_MIB}", "start fewer nodes at a time",
     )  # fmt: skip
     yield _check_free(
         "room for builds", Need.BUILD, cache_dir(), BUILD_MIB,
-        "free some, or point XDG_CACHE_HOME to a larger disk",
+        "free some space, or point XDG_CACHE_HOME to a larger disk",
     )  # fmt: skip
     yield _check_free(
         "room for clusters", Need.RUN, state_dir(), KEEP_MIB,
-        "free some (`ssi clean --kept`), or point XDG_STATE_HOME to a larger disk",
+        "free some space (`ssi clean --kept`), or point XDG_STATE_HOME to a larger disk",
     )  # fmt: skip
 
 
@@ -168,7 +168,7 @@ def _check_socket_paths() -> Check:
     if length > SOCKET_PATH_BYTES:
         trouble = f"{folder} is too long for sockets in it"
     elif folder.exists() and folder.stat().st_uid != os.getuid():
-        trouble = f"{folder} belongs to somebody else"
+        trouble = f"{folder} belongs to another user"
     remedy = "set XDG_RUNTIME_DIR to a short path of a folder of yours"
     return _check("runtime folder", Need.RUN, trouble, os.fspath(folder), remedy)
 

@@ -162,7 +162,7 @@ def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
                 return Mirror(uri, source.options, source.key)
     raise BuildError(
         "no Debian mirror among this machine's package sources",
-        hint="name one: SSI_MIRROR=http://HOST/debian ssi build …"
+        hint="name a mirror: SSI_MIRROR=http://HOST/debian ssi build …"
         " (its keys: apt-get install debian-archive-keyring)",
     )
 

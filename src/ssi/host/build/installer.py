@@ -70,7 +70,7 @@ class Outcome:
     def take(self, notification: Notification) -> None:
         """Record a notification from the installer's kernel."""
         if notification.kind in {Kind.PANIC, Kind.HANG}:
-            self.trouble = self.trouble or f"its kernel stopped: {notification.text}"
+            self.trouble = self.trouble or f"the installer's kernel stopped: {notification.text}"
         elif notification.text == f"{PREFIX}{DONE}":
             self.done = True
         elif notification.text.startswith(f"{PREFIX}failed: "):
@@ -90,7 +90,7 @@ async def _run(wishes: Installation, folder: Path, log: Path, outcome: Outcome) 
             async with asyncio.timeout(DEADLINE_S):
                 await process.wait()
         except TimeoutError:
-            return f"it was not ready within {DEADLINE_S:.0f} s"
+            return f"the installer was not ready within {DEADLINE_S:.0f} s"
         finally:
             await process.kill()
         # The installer's last notifications may still be in the socket.
@@ -119,7 +119,7 @@ def install(wishes: Installation, log: Path, hear: Callable[[str], None]) -> Non
         return
     if shutil.disk_usage(wishes.disk.parent).free < 1 << 20:
         raise full_disk(wishes.disk.parent)
-    trouble = outcome.trouble or trouble or "it ended without a word"
+    trouble = outcome.trouble or trouble or "the installer ended without a word"
     what = "installed" if wishes.userland else "renewed"
     raise BuildError(
         f"the root could not be {what}: {trouble}{_read_tail(log)}",

@@ -80,7 +80,7 @@ def explain_stale(artifact: Artifact) -> str | None:
         return "not built yet"
     record = _read_record(artifact)
     if record is None:
-        return "unknown what it was built from"
+        return "built from unknown inputs"
     before, now = record[0], artifact.all_inputs()
     reasons = [f"{name} changed" for name in now if name in before and before[name] != now[name]]
     reasons += [f"{name} is new" for name in now if name not in before]
@@ -125,8 +125,8 @@ def full_disk(folder: Path) -> BuildError:
     """Return the error for a disk without room."""
     return BuildError(
         f"no room left on the disk that holds {folder}",
-        hint="free some (a build needs 4 GB), or point XDG_CACHE_HOME to a larger disk;"
-        " then build again: it goes on where it was",
+        hint="free some space (a build needs 4 GB), or point XDG_CACHE_HOME to a larger disk;"
+        " then build again: the build resumes",
     )
 
 

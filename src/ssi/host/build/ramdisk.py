@@ -92,7 +92,7 @@ class Manifest:
 def check_kernel_version(text: str) -> str:
     """Return `text` if it has the format of `uname -r`, else raise UsageError."""
     if not KERNEL_VERSION.fullmatch(text):
-        raise UsageError(f"{text!r} is no version of a kernel", hint="it is what `uname -r` says")
+        raise UsageError(f"{text!r} is no version of a kernel", hint="`uname -r` shows a version")
     return text
 
 

@@ -61,7 +61,7 @@ def choose_package(names: Iterable[str], series: Series) -> tuple[str, bool]:
         wanted = ".".join(map(str, series.oldest))
         raise BuildError(
             f"no linux-source of {wanted} or newer in {', '.join(series.suites)}",
-            hint="give one: ssi build kernel --source linux-7.2.tar.xz (or a tree)",
+            hint="give the sources: ssi build kernel --source linux-7.2.tar.xz (or a tree)",
         )
     return versions[newest], False
 

@@ -67,7 +67,7 @@ def _check_user_namespaces() -> None:
         raise BuildError(
             "this system allows no user namespaces, which a root is made in",
             hint="sudo sysctl kernel.unprivileged_userns_clone=1 user.max_user_namespaces=10000 "
-            "kernel.apparmor_restrict_unprivileged_userns=0 (those there are), or build as root",
+            "kernel.apparmor_restrict_unprivileged_userns=0 (omit unknown keys), or build as root",
         )
 
 

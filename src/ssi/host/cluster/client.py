@@ -26,7 +26,7 @@ def explain_missing(place: ClusterPlace, error: OSError) -> SsiError:
     """Return the error for a cluster whose supervisor cannot be reached."""
     return SsiError(
         f"cluster {place.id} has no supervisor ({error.strerror})",
-        hint="`ssi clean` removes what a crash left",
+        hint="`ssi clean` removes the leftovers of a crash",
     )
 
 
@@ -91,5 +91,5 @@ def ask(
     except TimeoutError as error:
         raise TimedOut(
             f"cluster {place.id}: its supervisor did not answer in {within_s:.0f} s",
-            hint="`ssi clean --force` ends it",
+            hint="`ssi clean --force` ends the supervisor",
         ) from error

@@ -49,11 +49,11 @@ class Fencing:
             verdict = await self._wait_for_other_side(requester.number, victim)
         logger.info("node%d asks to fence node%d: %s", requester.number, victim, verdict.value)
         if verdict is Verdict.LOSE:
-            cut_off = "the network came apart, and another side of it goes on"
+            cut_off = "the network came apart, and another side goes on"
             await self._crash([requester.number], cut_off)
             return
         if verdict is not Verdict.DEAD:
-            await self._crash([victim], f"it did not answer node{requester.number} in time")
+            await self._crash([victim], f"the node did not answer node{requester.number} in time")
         requester.virtual.fence.post({"id": request, "dead": True})
 
     async def _wait_for_other_side(self, requester: int, victim: int) -> Verdict:

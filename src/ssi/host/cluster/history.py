@@ -36,7 +36,7 @@ def choose_logs(cluster: int | None) -> ClusterPlace:
         raise SsiError("there is no cluster, and no log of one", hint="start one with `ssi start`")
     if len(meant) > 1:
         ids = ", ".join(str(place.id) for place in meant)
-        raise UsageError(f"several clusters have logs: {ids}", hint="say which one with -c")
+        raise UsageError(f"several clusters have logs: {ids}", hint="choose a cluster with -c")
     return meant[0]
 
 

@@ -31,6 +31,6 @@ def read_key(place: ClusterPlace) -> bytes:
     if len(key) != KEY_BYTES:
         raise SsiError(
             f"{place.key} has {len(key)} bytes instead of {KEY_BYTES}",
-            hint="remove it, and start the cluster again",
+            hint="remove the file, and start the cluster again",
         )
     return key

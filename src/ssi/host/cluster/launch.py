@@ -59,17 +59,17 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
             start = file.read(8)
     except OSError as error:
         raise SsiError(
-            f"{what} {path}: {error.strerror}", hint="make one with `ssi build all`"
+            f"{what} {path}: {error.strerror}", hint="make the images with `ssi build all`"
         ) from error
     if not start.startswith(magics):
-        raise SsiError(f"{path} is not a {what}", hint="make one with `ssi build all`")
+        raise SsiError(f"{path} is not a {what}", hint="make the images with `ssi build all`")
 
 
 def check_images(request: StartRequest) -> None:
     """Raise SsiError unless kernel, ramdisk and root have the right formats."""
     _check_file(request.kernel, "kernel", (b"\x7fELF",))
     if not os.access(request.kernel, os.X_OK):
-        raise SsiError(f"kernel {request.kernel} may not be executed", hint="chmod +x it")
+        raise SsiError(f"kernel {request.kernel} may not be executed", hint="chmod +x the file")
     _check_file(request.ramdisk, "ramdisk", (b"\x28\xb5\x2f\xfd", b"\x1f\x8b", b"070701"))
     _check_file(request.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
 
@@ -91,7 +91,7 @@ def locked(place: ClusterPlace) -> Iterator[int]:
     except PermissionError as error:  # `sudo ssi start` can keep HOME, so root may own the lock
         raise SsiError(
             f"cluster {place.id} in {place.state} belongs to another user",
-            hint="start another one with `ssi start --new`",
+            hint="start another cluster with `ssi start --new`",
         ) from error
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -100,7 +100,7 @@ def locked(place: ClusterPlace) -> Iterator[int]:
         raise SsiError(
             f"cluster {place.id} is running already, or starting or stopping",
             hint=f"add nodes with `ssi add {place.id} NODE…`, "
-            "or start another one with `ssi start --new`",
+            "or start another cluster with `ssi start --new`",
         ) from None
     try:
         yield fd
@@ -125,7 +125,7 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
     if explicit and kept.root_source != _describe(request.root):
         raise SsiError(
             f"cluster {place.id} has a root of its own, copied from {kept.root_source.split()[0]}",
-            hint="begin anew from the other with `--fresh` (what was written is lost), "
+            hint="copy the given image with `--fresh` (the kept root's data is lost), "
             "or start another cluster with `--new`",
         )
     _check_file(place.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
@@ -180,7 +180,7 @@ def _claimed_root(place: ClusterPlace) -> Iterator[int]:
     if fd is None:
         raise SsiError(
             f"the root of cluster {place.id} is in use by a process that is no node of it",
-            hint=f"`fuser -v {place.root}` shows it",
+            hint=f"`fuser -v {place.root}` shows the process",
         )
     try:
         yield fd
@@ -225,7 +225,7 @@ def _logs_kept(place: ClusterPlace) -> Iterator[None]:
         shutil.rmtree(kept, ignore_errors=True)
         with contextlib.suppress(OSError):  # a full disk must not hide the original error
             shutil.copytree(place.logs, kept)
-            error.hint = f"its logs are kept in {kept}"
+            error.hint = f"the cluster's logs are kept in {kept}"
         raise
 
 

@@ -59,7 +59,7 @@ class Member:
             return f"its kernel was ended by {name}{memory}"
         if status:
             return f"its kernel ended with status {status}: {read_tail(uml_log)}"
-        return "it has switched itself off"
+        return "the node has switched itself off"
 
     def row(self) -> dict[str, Any]:
         """Return the node's state for `ssi ls -v` and --json."""

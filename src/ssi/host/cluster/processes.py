@@ -76,7 +76,7 @@ def list_processes(
         if isinstance(table, bytes):
             found += parse_processes(table, node, names)
         else:
-            silent[node] = str(table) or "it does not answer"
+            silent[node] = str(table) or "the node does not answer"
     return sorted(found, key=lambda process: (process.pid, process.node)), silent
 
 

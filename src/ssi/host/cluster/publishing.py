@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 AGAIN_S = 1.0
 """After this time a way out whose passt has ended gets another."""
 
-LIST = "`ssi ls -v` lists what is published"
+LIST = "`ssi ls -v` lists the published ports"
 
 
 class Publishing:
@@ -142,7 +142,7 @@ class Publishing:
         kind = "IPv6" if is_ipv6(port.address) else "IPv4"
         raise SsiError(
             f"port {port}: the cluster was started without an {kind} address",
-            hint="`ssi start --address` gives it one",
+            hint="`ssi start --address` gives the cluster an address",
         )
 
     async def _lead(self, port: Published, way: int) -> None:

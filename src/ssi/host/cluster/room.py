@@ -36,6 +36,6 @@ async def watch_room(folder: Path, tell: Callable[[str], None]) -> None:
     while True:
         now = explain_room(folder)
         if now != said:
-            tell(f"{now}: nodes wait until there is" if now else "nodes have room again")
+            tell(f"{now}: nodes wait until there is room" if now else "nodes have room again")
         said = now
         await asyncio.sleep(EVERY_S)  # the kernel does not report changes of free space

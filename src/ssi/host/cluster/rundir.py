@@ -17,7 +17,7 @@ def make_runtime(place: ClusterPlace) -> None:
     base.mkdir(parents=True, exist_ok=True, mode=0o700)
     # lstat: below /tmp any user could have planted a link.
     if base.lstat().st_uid != os.getuid() or base.is_symlink():
-        raise SsiError(f"{base} belongs to somebody else", hint="set XDG_RUNTIME_DIR")
+        raise SsiError(f"{base} belongs to another user", hint="set XDG_RUNTIME_DIR")
     (place.runtime / "uml").mkdir(parents=True, mode=0o700)
     place.runtime_link.symlink_to(place.runtime)
 

@@ -142,7 +142,7 @@ def parse_cluster(text: str) -> int:
     if not re.fullmatch("[0-9]{1,9}", text) or not FIRST_ID <= int(text) <= LAST_ID:
         raise UsageError(
             f"{text!r} is not a cluster number",
-            hint=f"clusters are numbered from {FIRST_ID}; `ssi ls` shows the running ones",
+            hint=f"clusters are numbered from {FIRST_ID}; `ssi ls` shows the running clusters",
         )
     return int(text)
 
@@ -188,5 +188,5 @@ def choose_running(cluster: int | None) -> ClusterPlace:
         raise SsiError("no cluster is running", hint="start one with `ssi start`")
     if len(running) > 1:
         ids = ", ".join(str(place.id) for place in running)
-        raise UsageError(f"several clusters are running: {ids}", hint="say which one you mean")
+        raise UsageError(f"several clusters are running: {ids}", hint="name the cluster you mean")
     return running[0]

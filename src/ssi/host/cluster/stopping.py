@@ -62,7 +62,8 @@ def wait_unlocked(place: ClusterPlace, within_s: float) -> bool:
 def _wait_ended(place: ClusterPlace) -> None:
     if not wait_unlocked(place, END_S):
         raise SsiError(
-            f"cluster {place.id}: its supervisor does not end", hint="`ssi clean --force` ends it"
+            f"cluster {place.id}: its supervisor does not end",
+            hint="`ssi clean --force` ends the supervisor",
         )
 
 

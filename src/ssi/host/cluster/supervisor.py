@@ -167,21 +167,21 @@ class Supervisor:
             blind = fold_nodes(self._arbiter.not_noticed(node))
             raise TimedOut(
                 f"node{node} cannot start: node {blind} did not notice in {within_s:.0f} s that "
-                "it had died", hint="do they hang? `ssi ls -v` shows what they see",
+                "it had died", hint="do these nodes hang? `ssi ls -v` shows their rings",
             ) from error  # fmt: skip
 
     def _check_up(self, member: Member, within_s: float) -> None:
         node = member.number
         said = member.why or member.virtual.panic or read_tail(self.place.console_log(node))
         said = said or read_tail(self.place.uml_log(node))
-        logs = f"its logs are {self.place.logs}/node{node}.*"
+        logs = f"the node's logs are {self.place.logs}/node{node}.*"
         if self.members.get(node) is not member:
             raise NodeLost(f"node{node} died while it booted: {said}", hint=logs)
         if member.trouble:
             raise SsiError(f"node{node}: {member.trouble}", hint=logs)
         if not member.ready:
             waits = "" if member.phase != "ring" else (
-                f": it sees {fold_nodes(member.ring)} and waits to see one that has the root"
+                f": the node sees {fold_nodes(member.ring)} and waits for a node that has the root"
             )  # fmt: skip
             raise TimedOut(
                 f"node{node} was not up after {within_s:.0f} s, but in phase "
@@ -329,7 +329,7 @@ class Supervisor:
             if not self.members:
                 self.on_end()
             for node in set(nodes) - self.members.keys():
-                self._note_loss(node, f"it did not come up again: {error}")
+                self._note_loss(node, f"the node did not come up again: {error}")
 
     async def crash(self, nodes: Collection[int], why: str = "") -> None:
         """Kill `nodes`, as a power failure would; return when they are gone.
@@ -383,7 +383,7 @@ class Supervisor:
             lost = self.losses.get(node)
             raise NodeLost(
                 str(lost) if lost else f"node{node} is not up in cluster {self.spec.id}",
-                hint=f"start it with `ssi add {self.spec.id} {node}`",
+                hint=f"start the node with `ssi add {self.spec.id} {node}`",
             )
         return self.members[node]
 
@@ -402,7 +402,7 @@ class Supervisor:
 
     def _hear_hello(self, member: Member, message: Message) -> None:
         if get_int(message, "node", 1, MAX_NODE) != member.number:
-            raise ProtocolError("it gives another node's number")
+            raise ProtocolError("the hello gives another node's number")
         member.boot = get_text(message, "boot")[:64]
         member.virtual.line.post({"is": "key", "key": self._key})
         if get_flag(message, "restarted"):

@@ -150,7 +150,7 @@ def _check_free(port: Published) -> None:
 
 
 def _port_taken(port: Published) -> PortTaken:
-    hint = "ports below 1024 need root" if port.host_port < 1024 else "ss -tulnp shows by whom"
+    hint = "ports below 1024 need root" if port.host_port < 1024 else "ss -tulnp shows the owner"
     return PortTaken(f"port {port} of this host is in use, or may not be used", hint=hint)
 
 
@@ -219,7 +219,7 @@ def _explain(log: IO[bytes], ports: Sequence[Published]) -> SsiError:
         for line in log.read().decode(errors="replace").splitlines()
         if line.strip() and not line.startswith("Failed to send")  # to a missing system log
     ]
-    why = lines[-1] if lines else "it ended without a word"
+    why = lines[-1] if lines else "the process ended without a word"
     for port in ports:
         if "bind" in why and f"{port.address}/{port.host_port}:" in why:
             return _port_taken(port)
