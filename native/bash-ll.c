@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * bash-ll: bash, what is started from which the load leveller may take to other nodes.
+ * bash-ll: a bash whose descendants the load leveller may move to other nodes.
  *
- * Descendants are known by a word in their environment (src/ssi/node/leveller/subjects.py), and have a
- * library loaded that lets their programs begin elsewhere (levelled.c). Python is told how many processors all
- * nodes have: so many processes a pool of multiprocessing then has.
+ * An environment variable marks the descendants (src/ssi/node/leveller/subjects.py). A preloaded
+ * library lets their programs start elsewhere (levelled.c). bash-ll tells Python how many
+ * processors all nodes have, so a multiprocessing pool has that many processes.
  */
 #define _GNU_SOURCE
 #include <stdio.h>

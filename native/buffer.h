@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Bytes that wait: added at the end, taken from the beginning; and how they come and go.
+ * A first-in, first-out buffer of bytes, with functions that receive and send the bytes.
  */
 #ifndef SSI_BUFFER_H
 #define SSI_BUFFER_H
@@ -54,7 +54,7 @@ static inline void clear(struct buffer *buffer)
 	*buffer = (struct buffer){ 0 };
 }
 
-/* It may have been cleared meanwhile. */
+/* The buffer may have been cleared meanwhile. */
 static inline void consume(struct buffer *buffer, size_t size)
 {
 	buffer->begin += size < length_of(buffer) ? size : length_of(buffer);
@@ -73,13 +73,13 @@ static inline bool append(struct buffer *buffer, const void *data, size_t size)
 	return true;
 }
 
-/* Whether what has failed is to be tried again. */
+/* Whether the failed call is to be retried. */
 static inline bool is_later(void)
 {
 	return errno == EAGAIN || errno == EINTR || errno == ENOBUFS;
 }
 
-/* Receives so many bytes of a stream at most, without waiting; as recv(). */
+/* Receives at most `size` bytes of a stream, without waiting; as recv(). */
 static inline ssize_t receive_piece(struct buffer *buffer, int fd, size_t size)
 {
 	unsigned char *place = make_room(buffer, size);
@@ -97,7 +97,7 @@ static inline ssize_t receive_piece(struct buffer *buffer, int fd, size_t size)
 	return got;
 }
 
-/* Sends what a stream takes at once; as send(). */
+/* Sends as many bytes as a stream takes without waiting; as send(). */
 static inline ssize_t send_piece(struct buffer *buffer, int fd)
 {
 	const ssize_t sent = send(fd, begin_of(buffer), length_of(buffer), MSG_DONTWAIT | MSG_NOSIGNAL);

@@ -2,8 +2,8 @@
 /*
  * checkpoint: saves a process into a file.
  *
- * The node daemon holds, copies and describes the process; the file is ours alone: it is opened, written
- * and named with the rights of who calls. It has its name only when all of it is on disk.
+ * ssid holds, copies and describes the process. checkpoint alone opens, writes and names the file,
+ * with the caller's rights. The file gets its name only when all data is on disk.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -27,7 +27,7 @@ static void remove_partial(void)
 		(void)unlink(partial);
 }
 
-/* Nothing is left of half a file. */
+/* Removes the partial file, then dies of the signal. */
 static void die(int number)
 {
 	remove_partial();
@@ -48,7 +48,7 @@ static int begin_file(const char *name)
 	if (!stat(path, &there) && !S_ISREG(there.st_mode))
 		return S_ISDIR(there.st_mode) ? EISDIR : EEXIST;
 	(void)snprintf(partial, sizeof(partial), "%s.XXXXXX", path);
-	/* For nobody else: what is in its memory may be secret. */
+	/* Only the owner may read the file: the process's memory may be secret. */
 	target = mkostemp(partial, O_CLOEXEC);
 	if (target < 0)
 		return errno;
@@ -84,7 +84,7 @@ static int sync_folder(void)
 	(void)strcpy(copy, path);
 	folder = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	if (folder < 0)
-		return 0;	/* who may write there need not be able to read it */
+		return 0;	/* the caller may have write permission without read permission */
 	failure = fsync(folder) ? errno : 0;
 	close(folder);
 	return failure;
@@ -102,7 +102,7 @@ static int keep_file(void)
 	return sync_folder();
 }
 
-/* Does what the daemon wants done with the file; returns 0 or an errno. */
+/* Carries out ssid's order for the file; returns 0 or an errno. */
 static int obey(int connection)
 {
 	const char *words = (const char *)frame.data;
@@ -119,7 +119,7 @@ static int obey(int connection)
 	return failure;
 }
 
-/* Returns the status at the end, SAVED_GOES_ON before it. */
+/* Returns the exit status after the last frame, else SAVED_GOES_ON. */
 static int take_frame(int connection)
 {
 	int failure;

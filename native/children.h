@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The children of a ghost: those that it had as a process, and that have stayed. It tells how they fare,
- * and is no zombie's parent for longer than its body has not heard of it.
+ * The children of a ghost, which stayed when the process moved. The ghost reports their state
+ * changes, and reaps a zombie as soon as the body has learnt of the child's end.
  */
 #ifndef SSI_CHILDREN_H
 #define SSI_CHILDREN_H
@@ -11,12 +11,12 @@
 #include <stdio.h>
 #include <sys/wait.h>
 
-/* In the kernel's own /proc: that of the cluster has what children the body has. */
+/* The kernel's own /proc: the cluster's /proc lists the body's children. */
 #define OWN_CHILDREN "/run/ssi/proc/thread-self/children"
 
 enum { CONTINUED_STATUS = 0xffff, STOPPED_STATUS = 0x7f, DUMPED_STATUS = 0x80 };
 
-/* As waitpid has it. */
+/* Returns the status in waitpid's format. */
 static int wait_status_of(const siginfo_t *info)
 {
 	switch (info->si_code) {
@@ -33,7 +33,7 @@ static int wait_status_of(const siginfo_t *info)
 	}
 }
 
-/* Tells of each child that has ended, stopped or gone on; none is taken note of for the kernel. */
+/* Reports each child that has ended, stopped or continued; each child stays waitable. */
 static void look_at_children(void (*tell)(pid_t pid, int status))
 {
 	FILE *list = fopen(OWN_CHILDREN, "re");
@@ -50,7 +50,7 @@ static void look_at_children(void (*tell)(pid_t pid, int status))
 		(void)fclose(list);
 }
 
-/* The body has heard of the end of one, if `pid` is not 0; false if no child is left. */
+/* Reaps child `pid` (0: none), whose end the body has learnt of; false if no child is left. */
 static bool reap_child(pid_t pid)
 {
 	siginfo_t info;

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * command: what a person calls as `cluster`, `clusternode_num`, `onall`, ...: asks the node daemon.
+ * command: the client of ssid that users run as `cluster`, `clusternode_num`, `onall`, ...
  *
- * The daemon gets arguments, environment, folder and umask, and answers by the name this is called by.
- * What it writes is written here; its status is ours. Needs no privilege: the daemon knows by the
- * kernel's word who asks. Exits 69 if there is no answer, and 1 where there is no cluster.
+ * ssid receives arguments, environment, folder and umask, and selects the applet by the program's
+ * name. command writes the applet's output, and exits with the applet's status. command needs no
+ * privilege: the kernel identifies the caller to ssid. Exits 69 if there is no answer, and 1 where
+ * there is no cluster.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -20,7 +21,7 @@ enum {
 	OUTPUT_CHUNK = 4096,	/* PIPE_BUF: poll promises room for so much */
 };
 
-/* A query changes nothing: asked twice it is as good as once. RELAY passes on input and signals. */
+/* A QUERY changes nothing, and is safe to repeat. RELAY passes on input and signals. */
 enum manner { CHANGE = 0, QUERY = 1, RELAY = 2 };
 
 static const struct {
@@ -48,8 +49,8 @@ struct session {
 	const char *name;
 	enum manner manner;
 	int socket;
-	int signals;	/* -1 if they are not relayed */
-	int stdin_fd;	/* -1 once it has ended */
+	int signals;	/* -1 if signals are not relayed */
+	int stdin_fd;	/* -1 once the input has ended */
 	size_t credit;
 	bool written;	/* a query that has written something cannot begin anew */
 };
@@ -172,7 +173,7 @@ static void relay_stdin(struct session *session)
 	}
 }
 
-/* Passes on input and signals until the daemon says something. */
+/* Passes on input and signals until ssid sends a frame. */
 static int wait_frame(struct session *session)
 {
 	for (;;) {
@@ -193,7 +194,7 @@ static int wait_frame(struct session *session)
 	}
 }
 
-/* Takes one frame; returns the status at the end, -1 before it. */
+/* Takes one frame; returns the exit status after the last frame, else -1. */
 static int take_frame(struct session *session)
 {
 	int output = frame.kind == LOCAL_STDERR ? STDERR_FILENO : STDOUT_FILENO;
@@ -241,7 +242,7 @@ static int open_signals(void)
 	for (size_t i = 0; i < sizeof(RELAYED) / sizeof(RELAYED[0]); i++) {
 		struct sigaction action;
 
-		/* nohup(1) and shells have some ignored, and so they stay. */
+		/* Signals that nohup(1) or a shell has set to be ignored stay ignored. */
 		if (!sigaction(RELAYED[i], NULL, &action) && action.sa_handler != SIG_IGN)
 			sigaddset(&set, RELAYED[i]);
 	}
@@ -274,7 +275,7 @@ static int run(struct session *session, const char *request, size_t size)
 	}
 }
 
-/* A descriptor of ours must not become what is our standard input when the caller has closed that. */
+/* A new descriptor must not become standard input when the caller has closed standard input. */
 static void fill_standard_descriptors(void)
 {
 	int fd;

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The SSI filter: which system calls ssid hears of before the kernel does them.
+ * The SSI filter selects the system calls that ssid sees before the kernel runs them.
  *
- * Those that name a process which is not of this node, by its PID or a descriptor, and those that name a
- * process group, as its members may be anywhere. System V IPC objects that are not of this node, by
- * identifier or key. What names nothing remote is decided here, in the kernel, and costs nothing else.
+ * The filter holds calls that name a foreign process, by PID or descriptor; calls that name a
+ * process group, whose members may be anywhere; and calls that name a foreign System V IPC object,
+ * by identifier or key. A call that names nothing foreign stays in the kernel, at no further cost.
  */
 #ifndef SSI_FILTER_H
 #define SSI_FILTER_H
@@ -22,7 +22,7 @@
 
 enum {
 	PID_BITS = 15,
-	/* What ssid has taken in hand is not interrupted but by death; older headers have no name for it. */
+	/* Only a fatal signal interrupts a call that ssid has taken; old headers lack the flag. */
 	FILTER_WAIT_KILLABLE = 1 << 5,
 };
 
@@ -38,7 +38,7 @@ enum { FILTER_NO_SIGNAL = 0 };
  */
 enum { IPC_RANGE_SHIFT = 14, IPC_RANGES = 0x3ff };
 
-/* Each is a system call, which of its arguments is a PID, and which a signal. */
+/* Each entry has a system call, and the indexes of its PID and signal arguments. */
 static const struct filter_call {
 	uint32_t number, argument, signal;
 } FILTER_CALLS[] = {
@@ -68,9 +68,10 @@ static const struct filter_call {
 enum { IPC_BLOCK = 20 };
 
 /*
- * Writes what a call of System V IPC comes to, whose number is in the accumulator: ssid hears of keys that
- * are not private, of identifiers that are not of `range`, and of removals, of which other nodes may have
- * to know; and of all that asks or changes what shared memory is, as several kernels may have it. semtimedop comes in where its identifier is looked at.
+ * Writes the filter code for System V IPC; the call's number is in the accumulator. The code holds
+ * calls with a key that is not private, or an identifier outside `range`; removals, which other
+ * nodes may need to know of; and calls that read or change the status of shared memory, which
+ * several kernels may have. semtimedop enters at the check of the identifier.
  */
 static void filter_ipc(struct sock_filter *code, uint32_t range)
 {
@@ -104,9 +105,9 @@ static void filter_ipc(struct sock_filter *code, uint32_t range)
  * Installs the filter of a node whose PIDs are from `first` on, and whose IPC objects are of `range` (0: no
  * others are known); returns the listener, -1 with errno.
  *
- * For each call in turn: if it is that one, its PID is looked at: 0 (oneself) and those of this node,
- * with the low ones that every node has, are the kernel's affair. kill(0), the caller's own group,
- * is not. Nor is SIGSTOP, which a ghost of this node could not pass on.
+ * The filter checks the PID argument of each listed call. The kernel handles 0 (the caller), this
+ * node's PIDs, and the low PIDs that every node has. The filter still holds kill(0), which means
+ * the caller's own group, and SIGSTOP, which a ghost of this node could not pass on.
  */
 static int filter_install(uint32_t first, uint32_t range)
 {
@@ -124,7 +125,7 @@ static int filter_install(uint32_t first, uint32_t range)
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, AUDIT_ARCH_X86_64, 1, 0);
 	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_ALLOW);
 	code[at++] = (struct sock_filter)FILTER_LOAD(nr);
-	/* The frequent ones, from read to wait4, are below all of ours, but for shared memory's. */
+	/* The frequent calls, read to wait4, are below all held calls but shared memory's. */
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JGE, lowest, 3, 0);
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JGE, __NR_shmctl + 1, 1, 0);
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JGE, __NR_shmget, range ? 4 : 0, 0);
@@ -134,7 +135,7 @@ static int filter_install(uint32_t first, uint32_t range)
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JGE, __NR_semget, 0, IPC_BLOCK);
 	filter_ipc(&code[at], range);
 	at += IPC_BLOCK;
-	/* Which process its descriptor is of, ssid finds out. */
+	/* ssid finds out which process the descriptor names. */
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_pidfd_send_signal, 0, 1);
 	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_USER_NOTIF);
 	for (size_t i = 0; i < CALLS; i++) {

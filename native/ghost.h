@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What a ghost and the node daemon say to each other, within frames of the local socket (local.h): the
- * daemon orders, the ghost reports. Of this machine's byte order; ssi.node.process.orders is the same in
+ * The protocol between a ghost and ssid, within frames of the local socket (local.h): ssid orders,
+ * the ghost reports. Numbers have this machine's byte order; ssi.node.process.orders is the same in
  * Python.
  */
 #ifndef SSI_GHOST_H
@@ -10,22 +10,22 @@
 #include <stdint.h>
 
 enum ghost_order_kind {
-	/* Each is answered by a RESULT. */
-	GHOST_IOCTL = 3,	/* value: command; data: what its argument points to; size: bytes to return */
+	/* The ghost answers each of these orders with a RESULT. */
+	GHOST_IOCTL = 3,	/* value: command; data: the input buffer; size: bytes to return */
 	GHOST_IOCTL_VALUE = 4,	/* value: command; size: the argument itself */
 	GHOST_TERMINAL = 6,	/* open the terminal of our session; the result is the descriptor */
-	/* These are not. */
-	GHOST_CLOSE = 10,	/* fd: the body has closed it */
+	/* These orders have no answer. */
+	GHOST_CLOSE = 10,	/* fd: a descriptor that the body has closed */
 	GHOST_STATE = 11,	/* value: the body's wait status; size: 1 if others still use descriptors */
 	GHOST_STARTED = 12,	/* the body is there */
-	GHOST_HERE = 13,	/* value: which word of the arguments is the command: be it yourself */
-	GHOST_HOME = 15,	/* the body comes home: become it; data: which move; size: 1 if behind a
-				 * NUL are descriptors that are still used */
-	GHOST_REAP = 16,	/* id: a child of which the body has heard that it has ended */
+	GHOST_HERE = 13,	/* execute the command here; value: its index in the arguments */
+	GHOST_HOME = 15,	/* become the arriving body; data: the move; size: 1 if a NUL and
+				 * the descriptors still in use follow */
+	GHOST_REAP = 16,	/* id: a child whose end the body has learnt of */
 };
 
 enum ghost_flags {
-	GHOST_SETS = 2,		/* a process in the background is stopped for it */
+	GHOST_SETS = 2,		/* this ioctl stops a process in the background */
 };
 
 enum ghost_report_kind {
@@ -35,13 +35,13 @@ enum ghost_report_kind {
 	GHOST_ORPHAN = 4,	/* the parent has ended */
 	GHOST_CHILD = 6,	/* id: a child; result: its wait status; told again until it is reaped */
 	GHOST_ALONE = 7,	/* the last child has been reaped */
-	GHOST_KEEPER = 5,	/* result: the process that is left for the descriptors when we end */
+	GHOST_KEEPER = 5,	/* result: the fork that keeps the descriptors after the ghost */
 };
 
 /* Results besides those of system calls. */
-enum { GHOST_BACKGROUND = -4000 };	/* not of the terminal's foreground group: stop for that */
+enum { GHOST_BACKGROUND = -4000 };	/* the ghost is in the background: stop the caller */
 
-/* With a signal of the daemon's own: it is for the ghost, not for the body. */
+/* The value of a signal that ssid means for the ghost, not for the body. */
 enum { GHOST_OWN_SIGNAL = 0x551 };
 
 struct ghost_order {

@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * launcher NODE NAMESPACE SOCKET: the parent of all that is started in a node's userland.
+ * launcher NODE NAMESPACE SOCKET: the parent of all programs started in a node's userland.
  *
- * It runs under the SSI filter, and so does whatever it starts. It keeps what must outlive the node
- * daemon: the filter's listener and other descriptors, and how its children fare, each under a key,
- * until the daemon has heard it. It decides nothing. Started by the daemon, it is ended by the node's
- * shutdown alone.
+ * The launcher and its descendants run under the SSI filter. The launcher keeps the state that must
+ * outlive ssid, each item under a key: the filter's listener, other descriptors, and each child's
+ * status until ssid has received that status. The launcher decides nothing. ssid starts the
+ * launcher, and only the node's shutdown ends the launcher.
  *
- * A stand-in is a fork of it that has the PID of a process of another node: here that one's children
- * are born, with the parent, the session and the group that they have there. If that process comes to this
- * node, the stand-in becomes the process. If the process cannot be restored, its place is a stand-in's
- * again: `launcher again`, with the socket as descriptor 3. The daemon then tells of the children.
+ * A stand-in is a fork of the launcher with the PID of a foreign process. That process's children
+ * are born below the stand-in, with the parent, session and group that they have on the other node.
+ * If the process moves here, the stand-in becomes the process. If the process cannot be restored, a
+ * stand-in takes the place again: `launcher again`, with the socket as descriptor 3. ssid then
+ * names the stand-in's children.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -47,7 +48,7 @@ enum {
 	FILTERED_ERROR = 127,	/* what a shell's status says of a program that cannot be run */
 };
 
-/* What keeps a child from becoming the program. */
+/* The reason why a child cannot execute the program. */
 struct failure {
 	int error;
 	bool at_folder;
@@ -56,7 +57,7 @@ struct failure {
 struct job {
 	char key[LAUNCHER_KEY];
 	pid_t pid;
-	int failures;	/* until it is the program: a pipe that its exec closes, or -1 */
+	int failures;	/* until the child's exec: a pipe that the exec closes; then -1 */
 	bool ended, changed;
 	int status;
 	struct job *next;
@@ -83,7 +84,7 @@ struct request {
 	size_t size;
 };
 
-/* How the new process is to be, as the details have it. */
+/* The settings of the new process, taken from the details. */
 struct wishes {
 	const struct launcher_start *start;
 	const uint64_t *limits;
@@ -109,7 +110,7 @@ static struct job **find_job(const char *key)
 	return place;
 }
 
-/* -- what the daemon is told ------------------------------------------------------------------ */
+/* -- replies to ssid -------------------------------------------------------------------------- */
 
 static void reply(uint32_t kind, const char *key, pid_t pid, int status, int fd)
 {
@@ -133,7 +134,7 @@ static void reply(uint32_t kind, const char *key, pid_t pid, int status, int fd)
 		head->cmsg_len = CMSG_LEN(sizeof(int));
 		memcpy(CMSG_DATA(head), &fd, sizeof(int));
 	}
-	/* If it is gone, the next daemon is told all of this. */
+	/* If ssid is gone, the launcher repeats everything to the next ssid. */
 	if (daemon_fd >= 0)
 		(void)sendmsg(daemon_fd, &message, MSG_NOSIGNAL);
 }
@@ -198,7 +199,7 @@ static int move_fds(const struct request *request, const struct wishes *wishes, 
 	for (uint32_t i = 0; i < count; i++)
 		if (wishes->numbers[i] >= end)
 			end = wishes->numbers[i] + 1;
-	/* Above those that are wanted first, so that none is overwritten before it is moved. */
+	/* First move all descriptors above the wanted numbers, so that dup2 overwrites none. */
 	*failures = fcntl(*failures, F_DUPFD_CLOEXEC, (int)end);
 	for (uint32_t i = 0; i < count; i++)
 		if ((high[i] = fcntl(request->fds[i], F_DUPFD_CLOEXEC, (int)end)) < 0)
@@ -213,7 +214,7 @@ static int move_fds(const struct request *request, const struct wishes *wishes, 
 	return close_range((unsigned int)*failures + 1, UINT_MAX, 0);
 }
 
-/* Past the C library, which keeps two signals for itself. */
+/* Bypasses the C library, which keeps two signals for itself. */
 static void set_action(int number, void (*action)(int))
 {
 	const uint64_t words[4] = { (uint64_t)(uintptr_t)action };
@@ -221,7 +222,7 @@ static void set_action(int number, void (*action)(int))
 	(void)syscall(__NR_rt_sigaction, number, words, NULL, sizeof(uint64_t));
 }
 
-/* A launcher itself ignores none (settle()). */
+/* A launcher itself ignores no signal (settle()). */
 static void set_signals(uint64_t blocked, uint64_t ignored)
 {
 	for (int number = 1; number < NSIG; number++)
@@ -239,7 +240,7 @@ static int take_place(const struct launcher_start *start)
 	return 0;
 }
 
-/* A mount namespace in which only this differs: other mounts come and go as in the first one. */
+/* Makes a mount namespace in which only /dev differs: other mounts follow the first namespace. */
 static int make_visitors_space(const char *devices)
 {
 	if (unshare(CLONE_NEWNS) || mount(NULL, "/dev", NULL, MS_SLAVE, NULL))
@@ -247,10 +248,10 @@ static int make_visitors_space(const char *devices)
 	return mount(devices, "/dev", NULL, MS_BIND, NULL);
 }
 
-/* The ramdisk's processes are none that the kernel may end for want of memory; a user's are. */
+/* The OOM killer must spare the ramdisk's processes, but may kill a user's processes. */
 static int give_up_protection(void)
 {
-	/* The kernel's own file: that of the cluster's /proc would ask the daemon, which may wait for us. */
+	/* The kernel's own /proc: the cluster's would ask ssid, which may wait for this child. */
 	const int fd = open("/run/ssi/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC);
 	bool written;
 
@@ -286,18 +287,18 @@ static int become(const struct wishes *wishes)
 		return -1;
 	if (start->flags & LAUNCHER_NO_NEW_PRIVILEGES && prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
 		return -1;
-	/* Last: it is cleared when a process changes whose it is. */
+	/* Last: the kernel clears the death signal when a process changes its credentials. */
 	if (start->death_signal && prctl(PR_SET_PDEATHSIG, (unsigned long)start->death_signal))
 		return -1;
 	return 0;
 }
 
-/* In the child: a launcher anew, without what the first one keeps and has started. */
+/* In the child: becomes a new launcher, without the parent's kept descriptors and jobs. */
 static void __attribute__((noreturn)) stand_in(const struct request *request, int failures)
 {
 	close(server);
 	server = request->fds[0];
-	/* Again: who connects shall see that it is we who listen. */
+	/* Listen again, so that a client sees the stand-in as its peer. */
 	(void)listen(server, BACKLOG);
 	if (daemon_fd >= 0)
 		close(daemon_fd);
@@ -307,14 +308,14 @@ static void __attribute__((noreturn)) stand_in(const struct request *request, in
 	for (const struct job *job = jobs; job; job = job->next)
 		if (job->failures >= 0)
 			close(job->failures);
-	/* Their memory is the first one's and stays as it is. */
+	/* The lists' memory is shared with the parent, and stays untouched. */
 	kept = NULL;
 	jobs = NULL;
 	close(failures);
 	serve_forever();
 }
 
-/* In the child: returns only if it cannot be what is wished. */
+/* In the child: returns only if the start fails. */
 static void run(const struct request *request, const struct wishes *wishes, int *failures,
 		bool *at_folder)
 {
@@ -331,7 +332,7 @@ static void run(const struct request *request, const struct wishes *wishes, int 
 		*at_folder = true;
 		return;
 	}
-	/* His PATH says where his program is; by now it is he who looks. */
+	/* execvp searches the user's PATH, by now with the user's rights. */
 	environ = wishes->environment;
 	set_signals(start->blocked, start->ignored);
 	if (start->flags & LAUNCHER_NAMED)
@@ -438,7 +439,7 @@ static void answer_start(struct request *request)
 	struct job **place = find_job(request->packet.head.key), *job = *place;
 	struct job made = { .pid = -EINVAL, .failures = -1 };
 
-	/* It has been asked for before: the daemon that did it has died. */
+	/* A repeated request: the ssid that sent the first request has died. */
 	if (job) {
 		tell(job);
 		return;
@@ -459,8 +460,9 @@ static void answer_start(struct request *request)
 }
 
 /*
- * Looks whether the child of `*place` is the program by now, or has failed, and tells which; false if
- * it has failed and is forgotten. It may wait for the root, which must keep nobody else from starting.
+ * Checks whether the child of `*place` has executed the program or has failed, and tells ssid;
+ * false if the child has failed and is forgotten. A child may wait for the root, and must not delay
+ * other starts.
  */
 static bool look_after(struct job **place)
 {
@@ -499,7 +501,7 @@ static void reap(void)
 	pid_t pid;
 
 	while (!has_strangers && (pid = waitpid(-1, &status, WNOHANG | WUNTRACED | WCONTINUED)) > 0) {
-		look_after_all();	/* what it said before it ended comes first */
+		look_after_all();	/* report a child's start or failure before its end */
 		for (struct job *job = jobs; job; job = job->next) {
 			if (job->ended || job->pid != pid)
 				continue;
@@ -578,8 +580,8 @@ static bool receive(struct request *request)
 	struct cmsghdr *head;
 	ssize_t size;
 
-	/* A daemon that closes before it has read all of our words causes one ECONNRESET. What the daemon
-	 * has sent before, as LAUNCHER_END, comes after that. */
+	/* An ssid that closes with unread replies causes one ECONNRESET. ssid's earlier requests,
+	 * such as LAUNCHER_END, arrive after that error. */
 	do
 		size = recvmsg(daemon_fd, &message, MSG_CMSG_CLOEXEC);
 	while (size < 0 && (errno == ECONNRESET || errno == EINTR));
@@ -595,7 +597,7 @@ static bool receive(struct request *request)
 	return request->packet.head.kind != LAUNCHER_START || size >= (ssize_t)sizeof(struct launcher_start);
 }
 
-/* Takes one request; false when the daemon is gone, or speaks otherwise than we do. */
+/* Takes one request; false when ssid is gone, or the request is malformed. */
 static bool serve(void)
 {
 	struct request request = { .count = 0 };
@@ -627,7 +629,7 @@ static bool serve(void)
 	return understood;
 }
 
-/* Those beyond the most that are polled are looked after when something else happens. */
+/* Jobs beyond MAX_STARTING are not polled: the launcher checks them at the next other event. */
 static nfds_t list_starting(struct pollfd *pollers)
 {
 	nfds_t count = 0;
@@ -638,7 +640,7 @@ static nfds_t list_starting(struct pollfd *pollers)
 	return count;
 }
 
-/* What a daemon has asked for before it was killed is done before the next one is heard. */
+/* The launcher finishes a killed ssid's requests before accepting the next ssid. */
 static void serve_all(void)
 {
 	struct pollfd poller = { .fd = daemon_fd, .events = POLLIN };
@@ -661,7 +663,7 @@ static void greet(void)
 	if (daemon_fd >= 0)
 		close(daemon_fd);
 	daemon_fd = daemon;
-	/* A second daemon watches by itself those that the first one has not told of. */
+	/* A second ssid itself watches the children that the first ssid has not named. */
 	has_strangers = has_strangers && !was_greeted;
 	was_greeted = true;
 	for (const struct job *job = jobs; job; job = job->next)
@@ -693,7 +695,7 @@ static void serve_forever(void)
 	}
 }
 
-/* 0 if this kernel has none. */
+/* Returns 0 if this kernel has no IPC range. */
 static uint32_t read_ipc_range(void)
 {
 	const int fd = open("/proc/sys/kernel/ipc_range", O_RDONLY | O_CLOEXEC);
@@ -713,8 +715,8 @@ static int fail(const char *what)
 	return 1;
 }
 
-/* The kernel's own limits: the daemon has more, which is nothing for programs to inherit. SIGTERM ends a
- * launcher: so does the node's shutdown. */
+/* Sets the kernel's default limits: programs must not inherit ssid's higher limits. SIGTERM ends a
+ * launcher, and so the node's shutdown does. */
 static int settle(void)
 {
 	const struct rlimit descriptors = { .rlim_cur = 1024, .rlim_max = 4096 };
@@ -739,14 +741,14 @@ static int be_again(void)
 {
 	server = fcntl(STDERR_FILENO + 1, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
 	close(STDERR_FILENO + 1);
-	/* Who connects shall see that it is we who listen. */
+	/* Listen again, so that a client sees the stand-in as its peer. */
 	if (server < 0 || listen(server, BACKLOG) || mlockall(MCL_CURRENT) || settle())
 		return fail("again");
 	has_strangers = true;
 	serve_forever();
 }
 
-/* What is started in the userland has PIDs of this node's range (image/kernel/patches/pid-first.patch). */
+/* The userland's processes get PIDs of this node's range (image/kernel/patches/pid-first.patch). */
 static int begin_there(int userland)
 {
 	const int own = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
@@ -762,7 +764,8 @@ static int begin_there(int userland)
 	child = fork();
 	if (child > 0)
 		_exit(0);
-	/* The kernel stops no group whose parent is in another session: the launcher leads that of its programs. */
+	/* The kernel stops no group whose parent is in another session, so the launcher leads its
+	 * programs' session. */
 	return child < 0 || setsid() < 0 || setns(own, CLONE_NEWNS) || close(own);
 }
 
@@ -784,7 +787,7 @@ int main(int argc, char **argv)
 	server = open_server(argv[3]);
 	if (server < 0)
 		return fail(argv[3]);
-	/* The root it is read from may be blocked while others recover; it is not. */
+	/* The root may block while other nodes recover; the launcher must not wait for pages. */
 	if (!own || mlockall(MCL_CURRENT))
 		return fail("mlockall");
 	range = read_ipc_range();

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the launcher and the node daemon say to each other: packets on a Unix socket, of this machine's
+ * The protocol between the launcher and ssid: packets on a Unix socket, in this machine's
  * byte order. ssi.node.launcher is the same in Python.
  */
 #ifndef SSI_LAUNCHER_H
@@ -15,15 +15,15 @@ enum launcher_request {
 	LAUNCHER_FORGET = 2,
 	LAUNCHER_KEEP = 3,	/* with a descriptor: hand it to each daemon to come, under this key */
 	LAUNCHER_END = 4,	/* a stand-in ends */
-	LAUNCHER_ADOPT = 5,	/* a stand-in that is one again has this child; PID 0: it has no more */
+	LAUNCHER_ADOPT = 5,	/* a reinstated stand-in has this child; PID 0 ends the list */
 };
 
 enum launcher_reply {
-	LAUNCHER_STARTED = 1,	/* pid, or the negative errno of what failed; status 1: entering the folder */
+	LAUNCHER_STARTED = 1,	/* pid, or a negative errno; status 1: entering the folder failed */
 	LAUNCHER_ENDED = 2,	/* pid and wait status */
 	LAUNCHER_KEPT = 3,	/* with the descriptor */
-	LAUNCHER_TOLD = 4,	/* all there was has been told */
-	LAUNCHER_CHANGED = 5,	/* pid and wait status: it has stopped, or goes on */
+	LAUNCHER_TOLD = 4,	/* the launcher has reported all jobs and descriptors */
+	LAUNCHER_CHANGED = 5,	/* pid and wait status: the child has stopped or continued */
 };
 
 struct launcher_request_head {
@@ -32,10 +32,10 @@ struct launcher_request_head {
 };
 
 enum launcher_flags {
-	LAUNCHER_SESSION = 1,		/* it leads a session of its own */
+	LAUNCHER_SESSION = 1,		/* the new process leads its own session */
 	LAUNCHER_NO_NEW_PRIVILEGES = 2,
-	LAUNCHER_IN_PLACE = 8,	/* a stand-in becomes it itself, and is told no more; it is not answered */
-	LAUNCHER_NAMED = 16,	/* the first word is the program's path, and the others are its own */
+	LAUNCHER_IN_PLACE = 8,	/* the stand-in itself execs: no reply, and no further requests */
+	LAUNCHER_NAMED = 16,	/* the first word is the program's path, the others are its argv */
 	LAUNCHER_VISITORS = 4,	/* a stand-in below which the folder is /dev */
 };
 
@@ -45,20 +45,20 @@ struct launcher_adopt {
 };
 
 /*
- * Behind it are the details. If the packet has no room for them they are a file in memory, whose descriptor
- * comes before those of the new process: `limits` resource limits (two uint64_t each, by number), `groups`
- * groups, `fds` descriptor numbers (uint32_t), then strings that end with a NUL: argv, environment, folder.
- * Without argv it is to be a stand-in, a launcher with another's PID, and its one descriptor is the socket
- * where it will listen.
+ * The details follow this structure: `limits` resource limits (two uint64_t each, by number),
+ * `groups` groups, `fds` descriptor numbers (uint32_t), then strings that end with a NUL: argv,
+ * environment, folder. Details that do not fit the packet come in a memory file, whose descriptor
+ * precedes the new process's descriptors. Without argv the new process is a stand-in, a launcher
+ * with another process's PID, whose only descriptor is its listening socket.
  */
 struct launcher_start {
 	struct launcher_request_head head;
-	int32_t pid;		/* the one to have; 0: any */
+	int32_t pid;		/* the wanted PID; 0: any */
 	uint64_t blocked, ignored;	/* signals */
 	uint32_t uid, euid, gid, egid, umask;
 	int32_t nice;
 	uint32_t flags;
-	int32_t group;		/* to join; 0: one of its own; -1: the launcher's */
+	int32_t group;		/* the group to join; 0: a new group; -1: the launcher's */
 	uint32_t death_signal;
 	uint32_t limits, groups, fds, argc, envc;
 };

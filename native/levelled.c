@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * levelled.so: loaded into what is below bash-ll. A program that begins there may do so on another node.
+ * levelled.so: loaded into the descendants of bash-ll, so their programs may start on other nodes.
  *
- * While another node would serve a new process better, the node daemon keeps a file that says so, and which
- * programs are not worth it (src/ssi/node/leveller/placing.py). Then a program is begun by PLACE, which asks
- * the daemon, and is its ghost or becomes it. Without the file that is one system call for each program.
+ * While another node would serve a new process better, ssid keeps a file that lists the programs
+ * not worth placing (src/ssi/node/leveller/placing.py). The library then starts a program through
+ * PLACE, which asks ssid, and becomes the program or its ghost. Without the file, the library costs
+ * one system call for each program.
  *
  * Between vfork() and exec the memory is the parent's: nothing here is kept or allocated.
  */
@@ -34,7 +35,7 @@
 
 enum {
 	BITS = 32768,	/* of the file: one for each remainder of an inode's number */
-	OURS = 3,	/* words before those of the program: our name, its inode, its path */
+	OURS = 3,	/* words before the program's argv: "place", the inode, the path */
 	MOST_WORDS = 4096,
 	NUMBER = 24,	/* characters */
 	LINE = 8192,
@@ -64,7 +65,7 @@ static bool is_asked_about(int staying, uint64_t inode)
 	return pread(staying, &byte, 1, (off_t)(bit / 8)) == 1 && !(byte >> (bit % 8) & 1);
 }
 
-/* Whether the kernel would run it, and as whoever runs now. */
+/* Whether the kernel would run the file, and with the caller's own IDs. */
 static bool is_plain(const char *path, const struct stat *file)
 {
 	char begin[4] = { 0 };
@@ -114,7 +115,7 @@ static void write_words(char **words, char *inode, const char *path, char *const
 	memcpy(words + OURS, argv, (count + 1) * sizeof(*argv));
 }
 
-/* Returns only if it begins here. */
+/* Returns only if the program is to start here. */
 static void try_elsewhere(const char *path, char *const *argv, char *const *environment)
 {
 	const int before = errno;
@@ -148,8 +149,8 @@ static bool find_program(const char *name, char *path)
 }
 
 /*
- * nproc is asked how many jobs to start: as many as /proc/stat has processors, which are all nodes'. Other
- * programs ask how many threads they can use, and those stay together.
+ * Users ask nproc how many jobs to start, so nproc sees the processors of all nodes (/proc/stat).
+ * Other programs ask how many threads they can use, and threads stay on one node.
  */
 int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *mask)
 {

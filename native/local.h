@@ -3,7 +3,7 @@
  * The caller's side of the node daemon's local socket, for programs of a node's userland.
  *
  * docs/protocol.md has the format; ssi.common.frames is the same in Python. Included by one file of
- * each program. Nothing here prints or exits; what fails returns -1 with errno.
+ * each program. No function here prints or exits; a function that fails returns -1 with errno.
  */
 #ifndef SSI_LOCAL_H
 #define SSI_LOCAL_H
@@ -21,7 +21,7 @@
 #include <time.h>
 #include <unistd.h>
 
-/* The tests compile with others. */
+/* The tests compile with other values. */
 #ifndef LOCAL_FOLDER
 #define LOCAL_FOLDER "/run/ssi"
 #endif
@@ -58,7 +58,7 @@ struct local_fields {
 	uint32_t length, version, argc, envc, umask;
 };
 
-/* Of one request, all tries together. */
+/* The deadline for all tries of one request. */
 struct local_patience {
 	int64_t until_ms;
 };
@@ -135,7 +135,7 @@ static inline char *local_request(char *const *argv, char *const *environment, c
 	return request;
 }
 
-/* 0, or -1: EPERM if somebody else than the node daemon listens there. */
+/* 0, or -1: EPERM if the listener is not ssid. */
 static inline int local_check_server(int fd)
 {
 	struct ucred server = { .uid = (uid_t)-1 };
@@ -264,7 +264,7 @@ static inline int local_receive(int fd, struct local_frame *frame)
 	return 0;
 }
 
-/* Returns the number in a frame of kind CREDIT, 0 for one that is none. */
+/* Returns the number in a frame of kind CREDIT; 0 for a frame of the wrong length. */
 static inline uint32_t local_number(const struct local_frame *frame)
 {
 	uint32_t number = 0;
@@ -285,7 +285,7 @@ static inline int local_open(const char *request, size_t size, struct local_fram
 		int fd = local_connect();
 
 		if (fd >= 0) {
-			/* One that turns us away does not read, but has said why. */
+			/* An ssid that refuses the request does not read, but has sent a reason. */
 			(void)local_send(fd, request, size);
 			if (!local_receive(fd, first))
 				return fd;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What sockets of the types SOCK_DGRAM and SOCK_SEQPACKET carry, as bytes: of each message its length (a
- * uint32_t), then itself. So one without bytes is no end. What poll() says of such sockets if it is asked
- * for POLLMSG is image/kernel/patches/unix-messages.patch.
+ * The messages of SOCK_DGRAM and SOCK_SEQPACKET sockets as a byte stream: each message's length (a
+ * uint32_t), then its data. So an empty message differs from the end of the stream.
+ * image/kernel/patches/unix-messages.patch defines the result of poll() with POLLMSG on them.
  */
 #ifndef SSI_MESSAGES_H
 #define SSI_MESSAGES_H
@@ -22,11 +22,11 @@
 enum {
 	MESSAGE_HEAD = sizeof(uint32_t),
 	MESSAGE_MOST = 1024 * 1024,	/* bytes */
-	/* What is asked besides POLLMSG. */
+	/* The events to poll for together with POLLMSG. */
 	MESSAGES_WAIT = POLLPRI,
-	MESSAGES_REFUSED = POLLRDBAND,	/* its other end receives no more */
-	MESSAGES_TAKEN = POLLWRBAND,	/* its other end has received all */
-	MESSAGES_OVER = POLLMSG,	/* of SOCK_DGRAM: its other end has been closed */
+	MESSAGES_REFUSED = POLLRDBAND,	/* the peer receives no more */
+	MESSAGES_TAKEN = POLLWRBAND,	/* the peer has received all messages */
+	MESSAGES_OVER = POLLMSG,	/* for SOCK_DGRAM: the peer has been closed */
 };
 
 static short look_at_messages(int fd)
@@ -59,14 +59,14 @@ static ssize_t receive_message(struct buffer *buffer, int fd)
 	ssize_t got;
 	int most = 0;
 
-	/* That of its other end may have been closed before it read all: it is told before what waits. */
+	/* A peer that closed with unread data leaves an error, which precedes pending messages. */
 	if (seen & POLLERR)
 		(void)getsockopt(fd, SOL_SOCKET, SO_ERROR, &most, &room);
 	if (!(seen & MESSAGES_WAIT)) {
 		errno = EAGAIN;
 		return seen & (MESSAGES_OVER | POLLRDHUP | POLLHUP | POLLNVAL) ? 0 : -1;
 	}
-	/* Of SOCK_SEQPACKET those of all messages. */
+	/* For SOCK_SEQPACKET, FIONREAD counts the bytes of all messages. */
 	if (ioctl(fd, FIONREAD, &most))
 		return -1;
 	if (most > MESSAGE_MOST)
@@ -100,13 +100,13 @@ static ssize_t send_message(struct buffer *buffer, int fd)
 	const int more = (int)length;
 	ssize_t sent;
 
-	/* To find that out by sending costs what has not been received. */
+	/* Check first: a send to a closed peer discards the messages not yet received. */
 	if (look_at_messages(fd) & MESSAGES_OVER) {
 		errno = ECONNREFUSED;
 		return -1;
 	}
 	sent = send(fd, data, length, MSG_DONTWAIT | MSG_NOSIGNAL);
-	/* Its first sender had it take more. */
+	/* The original sender had a larger send buffer. */
 	if (sent < 0 && errno == EMSGSIZE &&
 	    (!setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, &more, sizeof(more)) ||
 	     !setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &more, sizeof(more))))

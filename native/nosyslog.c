@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * nosyslog: loaded into dlm_controld, which writes all it says to a file of the ramdisk as well.
+ * nosyslog: loaded into dlm_controld, which also writes its whole log to a file of the ramdisk.
  *
- * The C library's syslog() waits when the reader of /dev/log does, who may be writing to the root; and the
- * root waits for dlm_controld. If nobody reads /dev/log, it writes to the console, where people work.
+ * The C library's syslog() blocks when the reader of /dev/log blocks. That reader may be writing to
+ * the root, and the root waits for dlm_controld. If /dev/log has no reader, syslog() writes to the
+ * console, where people work.
  */
 #include <stdarg.h>
 #include <syslog.h>

@@ -2,10 +2,11 @@
 /*
  * onnode, fast, place: have a command run on another node, and be its ghost here.
  *
- * The node daemon starts the command there with our PID (the body) and tells us what to do: read, write
- * and control our descriptors for it, stop, go on and end as it does. We tell the daemon which signals
- * we get. Parent, group, session and terminal see an ordinary process of theirs. We survive the daemon:
- * the next one gets the same request, knows us by our PID, and may ask again for what we have done.
+ * ssid starts the command there with the ghost's PID (the body). The ghost keeps its descriptors
+ * for the body's reads, writes and ioctls. On ssid's orders the ghost stops, continues and ends as
+ * the body does. The ghost reports its signals to ssid. Parent, group, session and terminal see an
+ * ordinary process. The ghost outlives ssid: the next ssid receives the same request, recognises
+ * the ghost by its PID, and may repeat orders.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -29,16 +30,16 @@
 #include "local.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
-/* In the kernel's own /proc: that of the cluster would ask the daemon. */
+/* The kernel's own /proc: the cluster's /proc would ask ssid. */
 #define OWN_STATUS "/run/ssi/proc/self/status"
 
 enum {
 	UNAVAILABLE = 69,	/* EX_UNAVAILABLE */
 	NOT_EXECUTABLE = 126,	/* as a shell has it */
 	NOT_FOUND = 127,
-	OURS = 64,		/* where our own descriptors begin: those below are the body's */
+	OURS = 64,		/* the ghost's first own descriptor; lower numbers are the body's */
 	MAX_IOCTL = 4096,
-	PLACED = 3,	/* the first of the program's words that PLACE has, its name: see levelled.c */
+	PLACED = 3,	/* the index of the program's argv[0] in PLACE's argv: see levelled.c */
 	DEATH_NOTICE = 64,	/* SIGRTMAX, by which the kernel tells that our parent has ended */
 };
 
@@ -53,7 +54,7 @@ static size_t request_size;	/* without the first report, which follows it */
 
 /* -- reports ---------------------------------------------------------------------------------- */
 
-/* Goes with the request: each word by itself would wake the daemon once more. */
+/* The first report goes with the request: a separate write would wake ssid once more. */
 static const struct first_report {
 	struct local_head head;
 	struct ghost_report report;
@@ -71,13 +72,13 @@ static void report(uint32_t kind, uint64_t id, int64_t result, const void *data,
 	memcpy(bytes, &head, sizeof(head));
 	if (length)
 		memcpy(bytes + sizeof(head), data, length);
-	/* If the daemon is gone, the next one asks. */
+	/* If ssid is gone, the next ssid asks. */
 	(void)local_send_frame(daemon_fd, LOCAL_REPORT, bytes, sizeof(head) + length);
 }
 
-/* -- what is ordered: what only a member of our session may do, or that is done to us ----------- */
+/* -- orders: calls that only a member of the session may make, or that act on the ghost -------- */
 
-/* Whether `fd` is our terminal, and others are in its foreground. */
+/* Whether `fd` is the ghost's terminal, and another group is in the foreground. */
 static bool in_background(int fd)
 {
 	const pid_t group = tcgetpgrp(fd);
@@ -103,14 +104,14 @@ static void do_ioctl(const struct ghost_order *order, const unsigned char *data,
 		result = (int)syscall(__NR_ioctl, order->fd, order->value, (unsigned long)order->size);
 	else
 		result = (int)syscall(__NR_ioctl, order->fd, order->value, room);
-	/* With a word behind its number a group is of the body's node: our own group stands for it here. */
+	/* Data after the number marks a group of the body's node: use the ghost's group instead. */
 	if (result && order->value == TIOCSPGRP && length > sizeof(pid_t))
 		result = tcsetpgrp(order->fd, getpgrp());
 	report(GHOST_RESULT, order->id, result < 0 ? -errno : result, room,
 	       result < 0 || order->kind == GHOST_IOCTL_VALUE ? 0 : order->size);
 }
 
-/* A new descriptor each time: the body may tell that it has closed the last one after it opens the next. */
+/* Opens a new descriptor each time: the body's previous close may arrive after its next open. */
 static void open_terminal(const struct ghost_order *order)
 {
 	const int low = open("/dev/tty", O_RDWR | O_CLOEXEC);
@@ -121,9 +122,9 @@ static void open_terminal(const struct ghost_order *order)
 	report(GHOST_RESULT, order->id, terminal < 0 ? -errno : terminal, NULL, 0);
 }
 
-/* -- the body's state is ours ----------------------------------------------------------------- */
+/* -- the ghost mirrors the body's state ------------------------------------------------------- */
 
-/* With all signals blocked and their actions the default. */
+/* Takes a signal. All signals must be blocked, and have their default actions. */
 static void suffer(int number)
 {
 	const uint64_t set = (uint64_t)1 << (number - 1);
@@ -139,7 +140,7 @@ static void end_as(int status)
 
 	if (!WIFSIGNALED(status))
 		_exit(WEXITSTATUS(status));
-	/* Memory to look at is where the body was. */
+	/* The useful core dump is on the body's node. */
 	(void)setrlimit(RLIMIT_CORE, &none);
 	suffer(WTERMSIG(status));
 	_exit(128 + WTERMSIG(status));
@@ -154,8 +155,8 @@ static void take_state(const struct ghost_order *order)
 	if (WIFSTOPPED(status)) {
 		suffer(WSTOPSIG(status));
 	} else if (WIFEXITED(status) || WIFSIGNALED(status)) {
-		/* What the body has left behind on its node goes on using our descriptors: we leave
-		 * somebody for them. */
+		/* Processes that the body has left on its node still use the descriptors, so the
+		 * ghost leaves a fork for them. */
 		keeper = order->size ? fork() : -1;
 		if (keeper > 0)
 			report(GHOST_KEEPER, 0, keeper, NULL, 0);
@@ -238,7 +239,7 @@ static void set_ignored(void (*action)(int))
 			(void)syscall(__NR_rt_sigaction, number, words, NULL, sizeof(uint64_t));
 }
 
-/* All are blocked, with the default action: what we would ignore comes to us as well. */
+/* Blocks all signals, with the default action, so the ghost also receives ignored signals. */
 static void take_over_signals(void)
 {
 	uint64_t all = ~(uint64_t)0;
@@ -276,7 +277,7 @@ static int explain(int error)
 	}
 }
 
-/* Asks, and asks the next daemon the same. Its first frame says that it has understood. */
+/* Sends the request, the same to each new ssid. ssid's first frame acknowledges the request. */
 static int connect_daemon(void)
 {
 	const struct local_patience patience = local_patience_begin();
@@ -287,7 +288,7 @@ static int connect_daemon(void)
 
 	*first = first_report;
 	first->hello = hello;
-	/* A daemon that is away may let us wait: until our command has been started signals do what they always do. */
+	/* The wait for ssid may be long: until the command starts, signals act as usual. */
 	(void)syscall(__NR_rt_sigprocmask, SIG_SETMASK, &calm, NULL, sizeof(calm));
 	fd = local_open(request, request_size + sizeof(*first), &frame, &patience);
 	(void)syscall(__NR_rt_sigprocmask, SIG_SETMASK, &all, NULL, sizeof(all));
@@ -300,7 +301,7 @@ static int connect_daemon(void)
 		close(fd);
 	if (reap_child(0))
 		look_at_children(tell_of_child);
-	/* The daemon before this one may have been killed before it heard. */
+	/* The previous ssid may have been killed before receiving the report. */
 	if (orphaned)
 		report(GHOST_ORPHAN, 0, 0, NULL, 0);
 	return 0;
@@ -330,7 +331,7 @@ static int take_number(const char **list)
 	return (int)number;
 }
 
-/* Who stays for those that use our descriptors on other nodes: nobody's child, with what is listed. */
+/* In an orphaned fork: keeps the listed descriptors for their users on other nodes. */
 static void keep(pid_t ghost, const char *list)
 {
 	bool wanted[OURS] = { false };
@@ -343,13 +344,13 @@ static void keep(pid_t ghost, const char *list)
 		if (!wanted[fd])
 			close(fd);
 	hello.keeps = (uint32_t)ghost;
-	/* What is done to its group or session, as a kill or a move, is not meant for it. */
+	/* A kill or a move of the ghost's group or session must not reach the fork. */
 	(void)setsid();
 	(void)prctl(PR_SET_PDEATHSIG, 0);
 	report(GHOST_KEEPER, 0, getpid(), NULL, 0);
 }
 
-/* The daemon has taken duplicates of the descriptors. `words` is the move, and what stays here. */
+/* ssid has duplicated the descriptors. `words` name the move, and the descriptors to keep here. */
 static void come_home(const unsigned char *words, size_t length, bool keeps)
 {
 	char program[] = HOMECOMING, text[LOCAL_MAX_FRAME + 1], *arguments[] = { program, text, NULL };
@@ -433,7 +434,7 @@ static bool take_frame(char **argv, int argc)
 	}
 }
 
-/* Waits for whatever is to do next, and does it. False if the daemon is gone. */
+/* Waits for the next frame or signal, and handles that event. False if ssid is gone. */
 static bool step(char **argv, int argc)
 {
 	struct pollfd pollers[] = {
@@ -468,8 +469,8 @@ static void close_between(unsigned int first, unsigned int last)
 }
 
 /*
- * A process that has become its own ghost still has more of itself than a ghost: descriptors, alarms,
- * and signals that have gone along with it already. `words` say which it keeps, and which signals it had.
+ * A process that has become its own ghost still has descriptors, alarms and signals that have moved
+ * with the body. `words` list the descriptors to keep, and the pending signals to discard.
  */
 static void leave_rest(const char *words)
 {
@@ -511,7 +512,7 @@ int main(int argc, char **argv)
 		leave_rest(kept);
 	take_over_signals();
 	watch_parent();
-	/* Past the C library, which keeps some signals for itself. */
+	/* Bypass the C library, which keeps some signals for itself. */
 	low = (int)syscall(__NR_signalfd4, -1, &all, sizeof(all), SFD_NONBLOCK | SFD_CLOEXEC);
 	signals = fcntl(low, F_DUPFD_CLOEXEC, OURS);
 	close(low);

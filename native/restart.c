@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * restart: has a process that was saved go on, as a child of this one, and ends as it does.
+ * restart: resumes a saved process as its child, and ends as the child does.
  *
- * Set-user-ID root for one call: to make a child with a PID of the node daemon's choice, which becomes
- * homecoming, which asks the daemon what to be. The file is opened with the rights of who calls, and
- * what is in it the daemon judges.
+ * restart is set-user-ID root for one call, which makes a child with a PID that ssid chooses. The
+ * child executes homecoming, which asks ssid for the process to become. restart opens the file with
+ * the caller's rights, and ssid checks the contents.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -35,9 +35,9 @@ static int complain(const char *what, const char *why)
 	return SAVED_FAILED;
 }
 
-/* -- before it runs --------------------------------------------------------------------------- */
+/* -- before the process runs ------------------------------------------------------------------ */
 
-/* Sends what there is credit for; the daemon says itself why it wants no more. */
+/* Sends as many bytes as the credit allows; if ssid stops reading, ssid reports the reason. */
 static void send_file(void)
 {
 	static char data[CHUNK];
@@ -81,7 +81,7 @@ static void become(const char *move)
 	_exit(NOT_EXECUTABLE);
 }
 
-/* Makes the child; returns 0 or an errno. Nothing of root's is left to us after it. */
+/* Makes the child, and drops root's rights for good; returns 0 or an errno. */
 static int make_child(pid_t pid, const char *move)
 {
 	const uid_t user = getuid();
@@ -105,7 +105,7 @@ static int make_child(pid_t pid, const char *move)
 	return 0;
 }
 
-/* Returns the status with which we end, SAVED_GOES_ON if we do not. */
+/* Returns the exit status, or SAVED_GOES_ON to continue. */
 static int obey(void)
 {
 	char *words = (char *)frame.data, *end;
@@ -121,7 +121,7 @@ static int obey(void)
 	return SAVED_GOES_ON;
 }
 
-/* Takes one frame; returns the status with which it ends, SAVED_GOES_ON before that. */
+/* Takes one frame; returns the exit status, or SAVED_GOES_ON to continue. */
 static int take_frame(void)
 {
 	if (frame.kind == LOCAL_CREDIT)
@@ -129,7 +129,7 @@ static int take_frame(void)
 	return frame.kind == LOCAL_ORDER ? obey() : saved_take(&frame);
 }
 
-/* Returns 0 once it runs, or with what we end. */
+/* Returns 0 once the process runs, else the exit status. */
 static int follow(void)
 {
 	for (;;) {
@@ -139,7 +139,7 @@ static int follow(void)
 			return status;
 		send_file();
 		if (local_receive(connection, &frame)) {
-			/* Whether it runs or is killed, who was asked last knows: we see how it ends. */
+			/* The child may run or be killed: its wait status will show which. */
 			if (child)
 				return 0;
 			(void)complain("the node daemon has ended", NULL);
@@ -148,9 +148,9 @@ static int follow(void)
 	}
 }
 
-/* -- while it runs ---------------------------------------------------------------------------- */
+/* -- while the process runs ------------------------------------------------------------------- */
 
-/* Those that are sent to us are meant for it. */
+/* restart forwards these signals to the child. */
 static const int RELAYED[] = { SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH };
 static const int STOPS[] = { SIGTSTP, SIGTTIN, SIGTTOU };
 
@@ -164,7 +164,7 @@ static void block(sigset_t *set)
 	for (size_t i = 0; i < sizeof(RELAYED) / sizeof(RELAYED[0]); i++)
 		sigaddset(set, RELAYED[i]);
 	all = *set;
-	/* They are the child's, which is in our group; we stop when it has. */
+	/* Stop signals are for the child, in the same group; restart stops after the child. */
 	for (size_t i = 0; i < sizeof(STOPS) / sizeof(STOPS[0]); i++)
 		sigaddset(&all, STOPS[i]);
 	(void)sigprocmask(SIG_BLOCK, &all, NULL);
@@ -195,7 +195,7 @@ static void end(int status)
 	_exit(128 + number);
 }
 
-/* Hears how the child fares; returns whether it has been continued. */
+/* Mirrors the child's state changes; returns whether the child has been continued. */
 static bool look(void)
 {
 	bool continued = false;
@@ -223,7 +223,7 @@ static _Noreturn void accompany(void)
 
 		if (number < 0 || number == SIGCHLD)
 			continue;
-		/* What comes from the terminal is for the whole group. */
+		/* A terminal's signal already goes to the whole group. */
 		if (info.si_code == SI_KERNEL || (number == SIGCONT && (continued || look())))
 			continue;
 		(void)kill(child, number);
@@ -234,9 +234,9 @@ int main(int argc, char **argv)
 {
 	int status = SAVED_FAILED;
 
-	/* Whoever calls may have it ignored, and we would not hear of our child. */
+	/* The caller may ignore SIGCHLD, and restart would then miss the child's status. */
 	(void)signal(SIGCHLD, SIG_DFL);
-	/* Until we need it. */
+	/* Drop root's rights until make_child needs them. */
 	if (setresuid((uid_t)-1, getuid(), (uid_t)-1) || argc < 1)
 		return SAVED_FAILED;
 	for (int fd = 0; fd <= STDERR_FILENO; fd++)

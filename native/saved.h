@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the node daemon wants of checkpoint and restart, in frames of kind ORDER; what became of it is
- * answered in a REPORT of four bytes: 0 or an errno. ssi.node.applets.saved is the same in Python.
+ * ssid's orders to checkpoint and restart, in frames of kind ORDER. The programs answer with a
+ * REPORT of four bytes: 0 or an errno. ssi.node.applets.saved is the same in Python.
  */
 #ifndef SSI_SAVED_H
 #define SSI_SAVED_H
@@ -12,7 +12,7 @@
 
 #define SAVED_OPEN "open "	/* and a path: begin to write, or to read, that file */
 #define SAVED_KEEP "keep"	/* the file is complete */
-#define SAVED_START "start "	/* and a PID and a move: make the process that becomes what was saved */
+#define SAVED_START "start "	/* and a PID and a move: make the child to restore into */
 
 enum { SAVED_FAILED = 1, SAVED_UNAVAILABLE = 69, SAVED_GOES_ON = -1 };
 
@@ -23,7 +23,7 @@ static inline int saved_report(int connection, int failure)
 	return local_send_frame(connection, LOCAL_REPORT, &number, sizeof(number));
 }
 
-/* Asks the daemon for what is called; returns the connection, or -1 with the exit status of who has complained. */
+/* Sends the request; returns the connection, or prints an error, sets *status and returns -1. */
 static inline int saved_open(const char *name, char **argv, struct local_frame *first, int *status)
 {
 	const struct local_patience patience = local_patience_begin();

@@ -9,8 +9,8 @@
  * Ports come in three kinds. A node's port is SOCK_SEQPACKET, one Ethernet frame a message (UML's
  * vec0:transport=fd). A node's uplink is SOCK_STREAM, each frame behind its length as four bytes,
  * big-endian (passt, and qemu's -netdev stream). The cluster's own ways out are like uplinks: number 0
- * for what the cluster's first address sends, each other one for another address, or for a port that is
- * published.
+ * for packets from the cluster's first address, each other way for another address, or for a
+ * published port.
  *
  * Nothing is learnt: node N is 02:00:00:00:00:N and may send from no other address; the gateway is
  * 02:00:00:00:00:fe, 192.168.50.254, and stands behind each node's own uplink. Another gateway,
@@ -20,9 +20,9 @@
  * packets from these addresses take the cluster's ways out, whichever gateway they are sent to, and no others
  * do. Each address has a way of its own: passt sends to the address that it has seen last.
  *
- * Nothing blocks: what a receiver does not take waits in a bounded queue of its port, and beyond that
- * is dropped and counted. A sender is never stopped for a slow receiver: one stopped node would cut
- * every other off from all that it talks to, which is how a cluster loses members it still has.
+ * The switch never blocks: frames that a receiver does not take wait in the port's bounded queue.
+ * The switch drops and counts the excess, and never stops a sender for a slow receiver: one stopped
+ * node would cut every other node off from all peers, and the cluster would lose live members.
  * (An uplink serves one node alone, and the cluster's ways out the director: there reading does pause.)
  */
 #define _GNU_SOURCE
@@ -74,10 +74,10 @@ enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
 
 /*
  * LINK with node and peer 0 means every pair. CLEAR, GROUP and LINK edit a draft, COMMIT enacts it.
- * DIRECT: the cluster's director is `node` (0: nobody).
- * PUBLISH: what comes from port `peer` (the upper half is the protocol, TCP or UDP) of the cluster's address
- * whose way out is `source` takes the cluster's way out `node`.
- * SOURCE: what the cluster's address `address` (all zeros: none) sends takes the cluster's way out `node`.
+ * DIRECT: the cluster's director is `node` (0: no director).
+ * PUBLISH: packets from port `peer` (the upper half is the protocol, TCP or UDP) of the cluster
+ * address whose way out is `source` take the cluster's way out `node`.
+ * SOURCE: packets from the cluster address `address` (all zeros: none) take the way out `node`.
  */
 struct request {
 	uint32_t kind, port, node;
@@ -89,7 +89,7 @@ struct request {
 			};
 			uint32_t delay_us, jitter_us;
 		};
-		unsigned char address[16];	/* one of IPv4 as IPv6 writes it */
+		unsigned char address[16];	/* an IPv4 address is mapped to IPv6 */
 	};
 	uint32_t zero;
 };
@@ -106,7 +106,7 @@ struct report {
 
 struct frame {
 	TAILQ_ENTRY(frame) entry;
-	uint64_t due;		/* of one that is delayed; so are the nodes */
+	uint64_t due;		/* only for a delayed frame, as are `from` and `to` */
 	unsigned from, to;
 	size_t sent, length;
 	unsigned char bytes[];
@@ -213,7 +213,7 @@ static void pause_port(struct port *port, bool paused)
 	watch(port);
 }
 
-/* Have those wait, or go on, that send to this node only. */
+/* Pause or resume the ports that send to this node only. */
 static void pause_ways_to(unsigned node, bool paused)
 {
 	pause_port(&ports[UPLINK][node], paused);
@@ -315,7 +315,7 @@ static void count_out(struct port *port, size_t bytes)
 	port->counters.bytes_out += bytes;
 }
 
-/* Keep what the port's socket does not take now; `sent` bytes of it (a stream) have left already. */
+/* Queue a frame that the socket does not take now; a stream has taken `sent` bytes already. */
 static void hold(struct port *port, const struct iovec *part, size_t sent)
 {
 	const size_t prefix = port->kind == NODE ? 0 : PREFIX_BYTES;
@@ -402,7 +402,7 @@ static void send_frames(struct port *port, struct iovec *parts, unsigned count)
 		send_stream(port, &parts[i]);
 }
 
-/* The socket has room again: send what was held. */
+/* The socket has room again: send the queued frames. */
 static void drain(struct port *port)
 {
 	struct frame *frame;
@@ -492,7 +492,7 @@ static void deliver_due(void)
 		struct port *to = &ports[NODE][frame->to];
 		struct iovec part = { frame->bytes, frame->length };
 
-		/* A partition cuts what is on the wire, too. */
+		/* A partition also cuts off the frames in transit. */
 		if (active.group[frame->from] != active.group[frame->to])
 			to->counters.faulted++;
 		else if (to->fd >= 0)
@@ -596,7 +596,7 @@ static struct port *cluster_way(unsigned source, const unsigned char *frame, siz
 		way = tcp_ways[source][flow.from];
 	else if (flow.protocol == UDP)
 		way = udp_ways[source][flow.from];
-	/* Services on the host's loopback trust whoever gets there: only who has called gets an answer. */
+	/* Services on the host's loopback trust any sender: answer only a port that has called. */
 	if (flow.protocol == UDP && is_packet(frame, length) && is_host(frame + HEADER_BYTES + 16) &&
 	    callers[flow.to] != way)
 		way = 0;
@@ -651,7 +651,7 @@ static void give_alias(unsigned way, unsigned char *frame, size_t length)
 		memcpy(source, aliases[way], sizeof aliases[way]);
 }
 
-/* The way out of what a node sends to this gateway; NULL if it may not send that there. */
+/* The way out for a node's frame to this gateway; NULL if the node may not send the frame there. */
 static struct port *way_out(const struct port *from, unsigned gateway, const unsigned char *frame,
 			    size_t length)
 {
@@ -695,7 +695,7 @@ static void pass(struct port *from, struct port *to, const struct iovec *part, s
 		from->counters.faulted++;
 		return;
 	}
-	/* Behind frames still delayed when the delay was taken away: after them. */
+	/* After a delay is removed, a new frame still follows the delayed frames. */
 	if (link->delay_us || link->jitter_us ||
 	    (delayed_count && last_due[from->node][to->node] > now_ns()))
 		delay(from, to, link, part);
@@ -764,7 +764,7 @@ static void read_node(struct port *port, uint32_t events)
 	bool ended = false;
 	int count = receive_batch(port->fd, messages, parts);
 
-	/* ECONNRESET: it died with frames unread. What it had sent before is still there to be read. */
+	/* ECONNRESET: the node died with frames unread. Its sent frames can still be read. */
 	if (count < 0 && !is_full(errno) && errno != ECONNRESET)
 		ended = true;
 	for (int i = 0; i < count && !ended; i++) {
@@ -784,14 +784,14 @@ static void read_node(struct port *port, uint32_t events)
 		lose(port);
 }
 
-/* The node for which a frame is that came by one of the cluster's ways; its address is put right. */
+/* The receiving node of a frame from one of the cluster's ways; corrects the frame's address. */
 static unsigned receiver_for_cluster(unsigned char *frame)
 {
 	unsigned asker = owner_of(frame);
 
 	if (is_arp(frame) && asker && asker <= MAX_NODE)
 		return asker;
-	/* passt knows one machine, and takes for its address that of any node that has sent last. */
+	/* passt knows one machine, and uses the address of the node that has sent last. */
 	memcpy(frame, (unsigned char[]){ 2, 0, 0, 0, 0, (unsigned char)director }, 6);
 	return director;
 }
@@ -905,7 +905,7 @@ static int publish(const struct request *request)
 	return 0;
 }
 
-/* Do what is asked and return 0 or an errno; *fd is -1 or the caller's to close, -1 when taken. */
+/* Run a request; return 0 or an errno. The caller closes *fd, which is -1 if absent or taken. */
 static int obey(const struct request *request, int *fd)
 {
 	struct port *port = names_port(request) ? &ports[request->port][request->node] : NULL;
@@ -1019,7 +1019,7 @@ static bool read_control(void)
 	return true;
 }
 
-/* Returns false when it has to wait for room. */
+/* Returns false when the control socket is full. */
 static bool tell(const struct report *report)
 {
 	if (send(CONTROL_FD, report, sizeof *report, MSG_DONTWAIT | MSG_NOSIGNAL) >= 0)

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * dbdemo FILE: "processes" the records of a file, a line each, on whichever node of the cluster it is told.
+ * dbdemo FILE: "processes" the records of a file, a line each, on the node that the user chooses.
  *
  *	1-9	move to that node, and go on with the next record
  *	Enter	move to another node every few records, until a key is pressed
  *	q	quit
  *
- * A move is one call, ssi_migrate(). Of the terminal and the file nothing is said here: what a process has
- * comes along. Keys are read, and records printed, on the terminal where it was started; and which record is
- * next it knows only from the offset of the open file.
+ * A move is one call, ssi_migrate(). The terminal and the file need no code: a process keeps both
+ * when it moves. dbdemo reads keys and prints records on its original terminal, and knows the next
+ * record only from the offset of the open file.
  *
  *	cc -o dbdemo dbdemo.c -lssi
  */
@@ -35,15 +35,15 @@ static void restore_terminal(void)
 }
 
 /*
- * Has the terminal give each key at once, and not show it. Asked for again all the time: a shell gives it its
- * usual settings when this is stopped, and after `restart` it may be another terminal.
+ * Makes the terminal deliver each key at once, without echo. dbdemo repeats this call: a shell
+ * resets the terminal when dbdemo is stopped, and after `restart` the terminal may be different.
  */
 static void want_keys(void)
 {
 	struct termios settings;
 
 	if (tcgetpgrp(STDIN_FILENO) != getpgrp() || tcgetattr(STDIN_FILENO, &settings))
-		return; /* it is another job's, or no terminal: then there are no keys */
+		return; /* the input is another job's terminal, or no terminal: there are no keys */
 	if (!(settings.c_lflag & ICANON))
 		return;
 	usual_settings = settings;
@@ -74,7 +74,7 @@ static void compute(void)
 	while ((now.tv_sec - begin.tv_sec) * 1000 + (now.tv_nsec - begin.tv_nsec) / 1000000 < 1000);
 }
 
-/* Why it stays, as the node says it. */
+/* Prints the obstacles that the node reports. */
 static void print_reasons(void)
 {
 	char line[RECORD_BYTES];
@@ -89,7 +89,7 @@ static void print_reasons(void)
 static void move_to(int node)
 {
 	if (!ssi_migrate(node))
-		return; /* and this is on that node already */
+		return; /* this line already runs on the new node */
 	printf("cannot move to node %d: %s\n", node, strerror(errno));
 	if (errno == EBUSY)
 		print_reasons();

@@ -2,8 +2,9 @@
 /*
  * libssi: libcluster's calls, answered by the node daemon's applets api-...
  *
- * An answer is lines of a key, a space and a value; unknown keys are skipped. Numbers are read by hand:
- * strtoul of a newer C library would tie this to it, and a root may be older than what it is built on.
+ * An answer is lines of a key, a space and a value; unknown keys are skipped. libssi parses numbers
+ * itself: strtoul would tie libssi to a newer C library, and a root may be older than the build
+ * machine.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -15,7 +16,7 @@
 
 enum { NUMBER_BYTES = 24, NAME_BYTES = 256 };
 
-/* Of applets: general failure, wrong words, too many requests (EX_TEMPFAIL), not allowed (EX_NOPERM). */
+/* Applets' exit statuses: failure, usage, too many requests (EX_TEMPFAIL), denied (EX_NOPERM). */
 enum { STATUS_FAILED = 1, STATUS_USAGE = 2, STATUS_BUSY = 75, STATUS_DENIED = 77 };
 
 static char *const NO_ENVIRONMENT[] = { NULL };
@@ -74,7 +75,7 @@ static void copy_text(char *target, size_t room, const char *text)
 	target[length] = 0;
 }
 
-/* Copies what the caller has room for: his structure may be of an older version. */
+/* Copies as many bytes as fit: the caller's structure may be of an older version. */
 static int copy_out(void *target, int size, const void *source, size_t length)
 {
 	if (!target || size <= 0) {
@@ -225,7 +226,7 @@ static int read_answer(int fd, struct local_frame *frame, struct answer *answer)
 	return frame->length ? frame->data[0] : STATUS_USAGE;
 }
 
-/* Asks; if the daemon ends meanwhile, again, unless asking twice would do something twice. */
+/* Sends a request. If ssid ends meanwhile, repeats a request that is safe to repeat (`again`). */
 static int converse(const char *request, size_t size, struct local_frame *frame,
 		    struct answer *answer, bool again)
 {
@@ -451,7 +452,7 @@ int cluster_events_open(transid_t since)
 	if (frame && request)
 		fd = local_open(request, size, frame, &patience);
 	if (fd >= 0 && frame->kind != LOCAL_ACCEPTED) {
-		/* Turned away: too many of this user's are open. */
+		/* ssid has refused: this user has too many requests open. */
 		close(fd);
 		fd = -1;
 		errno = EMFILE;
@@ -465,7 +466,7 @@ int cluster_events_open(transid_t since)
 static int read_event(int fd, struct local_frame *frame)
 {
 	do {
-		/* Only here may it be that nothing has come: a frame is sent at once. */
+		/* Only this recv may find no data: ssid sends each frame in one piece. */
 		char first;
 		ssize_t got = recv(fd, &first, 1, MSG_PEEK);
 
@@ -511,7 +512,7 @@ int ssi_migrate(int node)
 			errno = ENOSYS;
 		return -1;
 	}
-	/* A signal's handler interrupts the write and not the move: the next write waits for that. */
+	/* A signal handler interrupts the write, not the move: the next write awaits the move. */
 	do
 		written = write(fd, text, strlen(text));
 	while (written < 0 && errno == EINTR);

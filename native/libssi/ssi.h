@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: LGPL-2.1-or-later */
 /*
- * libssi: what a program can ask about the cluster it runs in. Link with -lssi.
+ * libssi: a program's queries about its cluster. Link with -lssi.
  *
- * The calls are those of libcluster (OpenSSI and Cluster Infrastructure for Linux). Each asks the node
- * daemon, waits up to ten seconds while that is being restarted, and is safe to call from any thread.
+ * The calls come from libcluster (OpenSSI and Cluster Infrastructure for Linux). Each call asks the
+ * node daemon, waits up to ten seconds while the daemon restarts, and is safe in any thread.
  *
- * -1 means failure, with errno: ENOSYS on a machine that is no node of a cluster, EINVAL for a node
- * number or state that is none, EPERM for what only root may do, ETIMEDOUT if there is no answer.
+ * -1 means failure, with errno: ENOSYS on a machine that is not a cluster node, EINVAL for an
+ * invalid node number or state, EPERM for a call that needs root, ETIMEDOUT if there is no answer.
  */
 #ifndef SSI_H
 #define SSI_H
@@ -19,7 +19,7 @@
 extern "C" {
 #endif
 
-/* Number of a transition. They grow by one, the same on all nodes; 0 is before the first. */
+/* Number of a transition. Numbers grow by one, the same on all nodes; 0 is before the first. */
 typedef uint64_t transid_t;
 
 /* Number of a node, from 1; 0 is none. */
@@ -40,7 +40,7 @@ typedef enum {
 typedef struct {
 	transid_t transid;
 	int64_t time_us;		/* since 1970 */
-	uint64_t view;			/* of the membership it belongs to */
+	uint64_t view;			/* the view that the transition belongs to */
 	clusternode_t node;
 	clusternode_state_t from, to;
 	char cause[64];
@@ -49,12 +49,12 @@ typedef struct {
 typedef struct {
 	clusternode_t node;
 	clusternode_state_t state;
-	int member;			/* 1 if it is in the current view */
+	int member;			/* 1 if the node is in the current view */
 	char address[48];
 	cluster_transinfo_t last;	/* its last transition; transid 0 if none is remembered */
 } clusternode_info_t;
 
-/* For cluster_detailedtransition: which one, seen from *transid. */
+/* For cluster_detailedtransition: the wanted transition, relative to *transid. */
 enum {
 	CLUSTER_TRANSITION_THIS = 0,
 	CLUSTER_TRANSITION_NEXT,
@@ -75,15 +75,16 @@ int cluster_membership(transid_t *transid, int length, clusternode_t *nodes);
 
 /*
  * Finds the first transition after *transid by which a node became UP or ceased to be UP. Returns 1 and
- * stores it, and its number in *transid; 0 if there is none yet. `size` is sizeof(*info). Only the last
- * few hundred are remembered: who sees numbers missing asks cluster_membership again.
+ * stores the transition, and its number in *transid; 0 if there is none yet. `size` is
+ * sizeof(*info). The daemon remembers only the last few hundred transitions: a caller that sees
+ * numbers missing should call cluster_membership again.
  */
 int cluster_transition(transid_t *transid, int size, cluster_transinfo_t *info);
 
 /* The same for transitions between any states, and in any direction. */
 int cluster_detailedtransition(int which, transid_t *transid, int size, cluster_transinfo_t *info);
 
-/* Stores what is known of `node`; `size` is sizeof(*info). */
+/* Stores the details of `node`; `size` is sizeof(*info). */
 int clusternode_info(clusternode_t node, int size, clusternode_info_t *info);
 
 /* `what` is CLUSTERNODE_SETSTATE: gives `node` the state info->state. For root. */
@@ -92,7 +93,7 @@ int clusternode_setinfo(clusternode_t node, int what, int size, const clusternod
 /* 1 if `node` is UP, else 0. */
 int clusternode_avail(clusternode_t node);
 
-/* The number of the node this runs on. */
+/* The number of the caller's node. */
 int clusternode_num(void);
 
 /* The largest number a node can have. */
@@ -104,12 +105,12 @@ char *cluster_name(void);
 /* 1 on a node of a cluster, else 0. */
 int cluster_ssiconfig(void);
 
-/* Stores the node's address; *length is the room for it, then its length. */
+/* Stores the node's address; *length is the buffer's size before, the address's length after. */
 int clusternode_get_ip(clusternode_t node, struct sockaddr *address, int *length);
 
 /*
  * Returns a descriptor that becomes readable when a node becomes UP or ceases to be UP, beginning with
- * the transitions after `since` (what cluster_membership stored). Close it with close().
+ * the transitions after `since` (the number from cluster_membership). Close it with close().
  */
 int cluster_events_open(transid_t since);
 
@@ -121,12 +122,13 @@ int cluster_events_open(transid_t since);
 int cluster_events_read(int fd, cluster_transinfo_t *info);
 
 /*
- * Moves the calling process, with all its threads, to `node`; returns 0 there. At once if it is there already.
+ * Moves the calling process, with all its threads, to `node`; returns 0 there. Returns at once if
+ * the process is there already.
  *
- * If it stays: EBUSY if something keeps it, which /proc/self/cantmove names; EHOSTDOWN if the node is
- * not up, or was lost; EIO if the move has failed, which the node's log explains; EINVAL, ENOSYS.
- * For another process write the node's number to /proc/PID/goto: the same, and EPERM for one that the
- * caller may not signal, ESRCH if there is none.
+ * If the process stays: EBUSY for an obstacle, which /proc/self/cantmove names; EHOSTDOWN if the
+ * node is not up, or was lost; EIO if the move has failed, which the node's log explains; EINVAL,
+ * ENOSYS. To move another process, write the node's number to /proc/PID/goto. The write has the
+ * same errors, EPERM for a process that the caller may not signal, and ESRCH for a missing process.
  */
 int ssi_migrate(int node);
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The FUSE descriptor: requests are taken from it, each answered by a task of its own.
+"""The FUSE descriptor: ssid reads the requests, and answers each request in its own task.
 
-The launcher keeps the descriptor. Requests that come while this daemon is restarted wait for the
-next one, and the kernel repeats those that were taken and not answered.
+The launcher keeps the descriptor. Requests that come during a restart of ssid wait for the next
+ssid, and the kernel repeats the requests that were read and not answered.
 """
 
 from __future__ import annotations
@@ -34,18 +34,18 @@ async def _open_folder(_: Request) -> bytes:
 
 
 async def _stat_system(_: Request) -> bytes:
-    # No blocks: df does not show it.
+    # df hides a file system without blocks.
     return bytes(80)
 
 
 ALIKE: Mapping[int, Answer] = {
     Op.OPENDIR: _open_folder, Op.RELEASEDIR: _agree, Op.DESTROY: _agree, Op.STATFS: _stat_system,
 }  # fmt: skip
-"""What all our file systems answer alike."""
+"""The answers that all of ssid's file systems share."""
 
 
 def answer_by(answers: Mapping[int, Answer]) -> Answer:
-    """Return what answers each kind of request by one of `answers`, or as all do."""
+    """Return a function that answers each kind of request from `answers`, or else from ALIKE."""
     known = {**ALIKE, **answers}
 
     async def answer(request: Request) -> bytes:
@@ -60,7 +60,7 @@ class Channel:
     """A mounted file system's descriptor."""
 
     def __init__(self, fd: int, name: str = "/proc", *, restarted: bool = False) -> None:
-        """`fd` is ours from now on, and was an earlier daemon's if `restarted`.
+        """Take ownership of `fd`, which was an earlier ssid's if `restarted`.
 
         `name` is for the log.
         """
@@ -71,20 +71,20 @@ class Channel:
         self._answer: Answer | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._writes: dict[int, asyncio.Task[None]] = {}
-        """By their numbers."""
+        """The tasks of pending writes, by request number."""
         self._gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        # The kernel may wait with a notice for a page or folder that a request holds: who answers
-        # requests must not be who waits for that.
+        # A notice may block in the kernel on a page or folder that a request holds. So the thread
+        # that answers requests must not send notices.
         self._notifier = concurrent.futures.ThreadPoolExecutor(1, "proc-notices")
-        # Nor must the notices for which a request waits stand behind one that waits for a request:
-        # an entry is only forgotten when nobody looks it up.
+        # A notice that a request waits for must not queue behind a notice that waits for a
+        # request: the kernel forgets an entry only when no lookup of the entry is pending.
         self._forgetter = concurrent.futures.ThreadPoolExecutor(1, "proc-entries")
 
     async def run(self, answer: Answer) -> None:
         """Answer by `answer` until the file system is unmounted, or until cancelled."""
         self._answer = answer
         if self.restarted:
-            # What that daemon has taken and not answered.
+            # Have the kernel repeat the requests that the previous ssid left unanswered.
             await self.notify([fuse.pack_notice(fuse.NOTIFY_RESEND)])
         loop = asyncio.get_running_loop()
         loop.add_reader(self._fd, self._take)
@@ -97,7 +97,7 @@ class Channel:
             os.close(self._fd)
 
     async def notify(self, notices: Sequence[bytes]) -> None:
-        """Tell the kernel of contents; what it does not know any more needs no telling."""
+        """Send the kernel notices about contents; skip the files that the kernel has forgotten."""
         if notices:
             await asyncio.get_running_loop().run_in_executor(self._notifier, self._tell, notices)
 
@@ -114,7 +114,7 @@ class Channel:
         try:
             data = os.read(self._fd, fuse.BUFFER)
         except OSError as error:
-            # ENOENT: the caller was killed before we came.
+            # ENOENT: the caller was killed before ssid read the request.
             if error.errno not in {errno.EAGAIN, errno.EINTR, errno.ENOENT}:
                 self._end(error)
             return
@@ -129,7 +129,7 @@ class Channel:
             self._interrupt(request.interrupted)
             return
         if request.op == Op.INIT:
-            # What comes next waits for the answer.
+            # All later requests wait for this answer.
             self._reply(fuse.pack_reply(request.unique, fuse.pack_init(request.body)))
             return
         task = asyncio.get_running_loop().create_task(self._attend(request))
@@ -140,7 +140,7 @@ class Channel:
             task.add_done_callback(lambda _: self._writes.pop(request.unique, None))
 
     def _interrupt(self, unique: int) -> None:
-        """Answer a write at once, as it may take long; all else is about to be answered."""
+        """Answer an interrupted write at once; only writes may take long."""
         task = self._writes.get(unique)
         if task and not task.done():
             task.cancel()

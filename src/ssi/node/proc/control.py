@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files of /proc that do something: goto moves a process, cantmove says what keeps it.
+"""The control files of /proc: goto moves a process, cantmove lists the process's obstacles.
 
-They are in a folder that no listing shows, and /proc/PID has symlinks to them: for processes of
-this node the kernel's (proc-where.patch), for others ours. So who has such a file open finds it by
-the same name on every node, and a process may write to its own. The folder is /proc/.ssi/PID-TID,
-with the thread that follows the link: writes to one and the same file wait for each other in the
-kernel, and who waits there can be neither frozen nor moved.
+The files are in a folder that no listing shows, and /proc/PID has symlinks to them. The kernel
+makes the links of local processes (proc-where.patch), and ssid the links of foreign processes. So
+an open control file has the same name on every node, and a process may write to its own goto.
+The folder is /proc/.ssi/PID-TID, where TID is the thread that follows the link: writes to the same
+file wait for each other in the kernel, and a thread that waits there cannot be frozen or moved.
 
-Its write is then under way when it is frozen. The freeze interrupts it, as a signal does, and it
-begins again: on the new node, where the process is where it wants to be; or, if it stayed, here,
-where it hears what came of the move that it has begun.
+A process that moves itself is frozen during its write. The freeze interrupts the write, as a signal
+does, and the write restarts. On the target, the restarted write finds the process already there.
+If the process stayed, the restarted write returns the result of the move.
 """
 
 from __future__ import annotations
@@ -33,38 +33,38 @@ from ssi.node.process.caller import read_caller
 
 LONG_S = 3600.0
 REMEMBERED_S = 60.0
-"""So long a move's end waits for who has begun it: a signal's handler may keep him."""
+"""How long ssid keeps a move's result for the writer, which a signal handler may delay."""
 
 _MODES = {"": FOLDER, GOTO: stat.S_IFREG | 0o222, CANTMOVE: FILES}
-"""Who may do what is judged when it is done."""
+"""ssid checks the permission at each read or write."""
 
 
 @dataclasses.dataclass(slots=True)
 class _Begun:
-    """A move that somebody has begun by a write."""
+    """A move that a write to goto has started."""
 
     target: int
     task: asyncio.Task[None]
 
 
 class Control:
-    """Answers requests for what is below /proc/.ssi."""
+    """Answers requests for the files below /proc/.ssi."""
 
     def __init__(self, moves: Departures, obstacles: Obstacles) -> None:
         self._moves = moves
         self._obstacles = obstacles
         self._begun: dict[tuple[int, int], _Begun] = {}
-        """By process and thread that wrote."""
+        """The moves, by moved process and writing thread."""
         self._readings = Readings()
         self.answers: Mapping[int, Callable[[Request, ControlPlace], Awaitable[bytes]]] = {
             Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.SETATTR: self._stat,
             Op.READ: self._read, Op.WRITE: self._write, Op.READDIRPLUS: _list,
         }  # fmt: skip
-        """What differs from the rest of /proc: each returns an answer's body, or raises OSError."""
+        """Handlers that differ from the rest of /proc: each returns a body, or raises OSError."""
 
     @staticmethod
     def entry_of(place: ControlPlace) -> Entry:
-        """Return what is found at `place`."""
+        """Return the entry at `place`."""
         flags = fuse.UNSIZED if place.name == CANTMOVE else 0
         return Entry(Attributes(place.node, _MODES[place.name], flags=flags), LONG_S, 0.0)
 
@@ -111,7 +111,7 @@ class Control:
         return fuse.pack_written(len(data))
 
     def _end(self, key: tuple[int, int], begun: _Begun) -> None:
-        """Keep the failure of a move for who begins his write again; success he sees himself."""
+        """Keep a failed move for the restarted write, which can see a success by itself."""
         if begun.task.cancelled() or not begun.task.exception():
             self._forget(key, begun)
         else:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files that are read on demand: the process's node gives them, by the caller's right."""
+"""Files read on demand: the process's node reads them with the caller's permissions."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ MAX_FILE = 4 << 20
 
 
 def _may(pid: int, uid: int) -> bool:
-    """Tell whether `uid` may see what the kernel shows to the owner only.
+    """Tell whether `uid` may see the files that the kernel shows to the owner only.
 
-    The kernel makes root the owner of this file where a process is not to be looked into.
+    The kernel makes root the owner of `environ` if the process must not be inspected.
     """
     return uid in {0, Path(f"/proc/{pid}/environ").stat().st_uid}
 
 
 def read_file(place: Place, uid: int) -> bytes:
-    """Return what is at `place` of a process of this node: content, target of a link, or names.
+    """Return the content, link target or names at `place` of a process of this node.
 
     Names are one a line. Raises OSError.
     """
     kind = stat.S_IFMT(place.mode)
-    # Everybody's: 0444 and the lists of threads.
+    # All users may read files of mode 0444 and the lists of threads.
     is_open = place.mode & 0o004 and kind != stat.S_IFLNK
     if not is_open and not _may(place.pid, uid):
         raise PermissionError(errno.EACCES, "not allowed")
@@ -57,7 +57,7 @@ async def answer_file(call: Call) -> Message:
         raise ProtocolError("no place")
     uid = wire.get_int(call.body, "uid", 0, MAX_UID)
     try:
-        # It may be in the memory of a process that is held for as long as the root is.
+        # The read may need a process's memory, which may be locked while the root is blocked.
         async with asyncio.timeout(WITHIN_S):
             data = await asyncio.to_thread(read_file, place, uid)
     except OSError as error:
@@ -79,7 +79,7 @@ class Files:
         return data.decode(errors="surrogateescape").split("\n") if data else []
 
     async def read(self, node: int, place: Place, uid: int) -> bytes:
-        """Return what is at `place` on `node`, if user `uid` may see it; raises OSError."""
+        """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
         data = bytearray()
         body = {"place": place.node, "uid": uid}
         try:

@@ -17,7 +17,7 @@ from ssi.common.errors import ProtocolError
 
 
 class Op(enum.IntEnum):
-    """Requests of the kernel; what is not named here is answered by ENOSYS."""
+    """The kernel's requests; ssid answers any other request with ENOSYS."""
 
     LOOKUP = 1
     FORGET = 2
@@ -50,7 +50,7 @@ ROOT = 1
 BUFFER = 1 << 18
 """Bytes of the largest request, with room to spare: the kernel wants 8 KiB at least."""
 
-# What is negotiated.
+# The flags that INIT negotiates.
 AUTO_INVAL_DATA = 1 << 12
 DO_READDIRPLUS = 1 << 13
 NO_OPEN_SUPPORT = 1 << 17
@@ -76,10 +76,10 @@ RESENT = 1 << 63
 """Set in the number of a request that is repeated."""
 
 COVERED = 1 << 28
-"""A flag of attributes: what is at the same place below the mount (fuse-covered.patch)."""
+"""A flag of attributes: the entry is the file that the mount covers (fuse-covered.patch)."""
 
 TERMINAL = 1 << 27
-"""A flag of such a one: /dev/tty."""
+"""A flag of a covered entry: the entry is /dev/tty."""
 
 NOTIFY_INVAL_INODE = 2
 NOTIFY_INVAL_ENTRY = 3
@@ -106,19 +106,19 @@ _STORE = struct.Struct("=QQII")
 NANO = 10**9
 
 ERESTARTSYS = 512
-"""The answer to a request that was interrupted: the kernel makes EINTR of it, or begins anew."""
+"""The answer to an interrupted request: the kernel returns EINTR, or restarts the call."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Request:
-    """A request: what is wanted of which node, and who asks."""
+    """A request: the operation, the FUSE node and the caller."""
 
     unique: int
     op: int
     node: int
     uid: int
     pid: int
-    """A thread; 0 if it is not of this PID namespace."""
+    """The calling thread; 0 for a thread outside this PID namespace."""
     body: bytes
 
     @property
@@ -146,7 +146,7 @@ class Request:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Attributes:
-    """What stat shows of a node. `mtime_ns` also says whether what the kernel has cached is old."""
+    """The stat fields of a FUSE node. `mtime_ns` also tells the kernel if its cache is stale."""
 
     node: int
     mode: int
@@ -156,11 +156,11 @@ class Attributes:
     mtime_ns: int = 0
     flags: int = 0
     rdev: int = 0
-    """As the kernel has it in 32 bits."""
+    """The device number in the kernel's 32-bit encoding."""
     links: int = 1
 
     def pack(self) -> bytes:
-        """Return it as struct fuse_attr."""
+        """Return the attributes as struct fuse_attr."""
         seconds, rest = divmod(self.mtime_ns, NANO)
         return _ATTR.pack(
             self.node, self.size, 0, seconds, seconds, seconds, rest, rest, rest,
@@ -178,7 +178,7 @@ class Entry:
     generation: int = 0
 
     def pack(self) -> bytes:
-        """Return it as struct fuse_entry_out."""
+        """Return the entry as struct fuse_entry_out."""
         names, attributes = (divmod(int(s * NANO), NANO) for s in (self.name_s, self.attributes_s))
         return (
             _ENTRY.pack(
@@ -190,11 +190,11 @@ class Entry:
 
 
 NO_ENTRY = bytes(_ENTRY.size + _ATTR.size)
-"""In a listing: the kernel is to ask about this name when it wants to know."""
+"""An empty entry in a listing: the kernel looks the name up when needed."""
 
 
 def pack_nothing(valid_s: float) -> bytes:
-    """Return the answer to a LOOKUP of what will not be there for so long."""
+    """Return the answer to a LOOKUP of a name that stays absent for `valid_s` seconds."""
     return Entry(Attributes(0, 0), valid_s).pack()
 
 
@@ -214,7 +214,7 @@ def pack_reply(unique: int, body: bytes = b"", error: int = 0) -> bytes:
 
 
 def pack_init(body: bytes) -> bytes:
-    """Return the answer to INIT; raises ProtocolError if the kernel speaks another language."""
+    """Return the answer to INIT; raises ProtocolError if the kernel's major version differs."""
     major, minor, readahead, offered = _INIT_IN.unpack_from(body)
     if major != 7:
         raise ProtocolError(f"FUSE {major}.{minor}")
@@ -244,7 +244,7 @@ def pack_written(size: int) -> bytes:
 
 
 def pack_dirent(name: str, offset: int, kind: int, node: int = 1) -> bytes:
-    """Return one name of a listing; `offset` is where the listing goes on behind it.
+    """Return one name of a listing; `offset` is the position of the next name.
 
     `kind` is the file type as in a mode, `node` not 0.
     """
@@ -256,7 +256,7 @@ def pack_dirent(name: str, offset: int, kind: int, node: int = 1) -> bytes:
 def pack_listing(names: Iterable[tuple[str, Entry | int]], request: Request) -> bytes:
     """Return the part that is wanted of a folder's listing: "." and "..", and then `names`.
 
-    With a name is its entry, or its mode alone: the kernel asks when it wants to know more.
+    Each name comes with its entry, or only its mode: the kernel then asks for more when needed.
     """
     _, offset, size = request.reading
     dots = ((name, stat.S_IFDIR) for name in (".", ".."))
@@ -287,12 +287,12 @@ def fill(parts: Iterable[bytes], size: int) -> bytes:
 
 
 def pack_inval(node: int) -> bytes:
-    """Return the message that what is cached of `node` is old."""
+    """Return the notice that invalidates the kernel's cache of `node`."""
     return pack_notice(NOTIFY_INVAL_INODE, _INVAL_INODE.pack(node, 0, 0))
 
 
 def pack_forget(folder: int, name: str) -> bytes:
-    """Return the message that what is cached of a name is old."""
+    """Return the notice that invalidates the kernel's cache of a name."""
     data = name.encode()
     return pack_notice(NOTIFY_INVAL_ENTRY, _INVAL_ENTRY.pack(folder, len(data), 0) + data + b"\0")
 

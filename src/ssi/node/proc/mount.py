@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Mounts in the userland, each with the kernel's own behind it: /proc, /devfs, /dev/mqueue."""
+"""The userland's /proc, /devfs and /dev/mqueue, each backed by the kernel's own file system."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MNT_DETACH = 2
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Mount:
-    """One of them. `key` names it to the launcher, and where this node's own is (make-userland)."""
+    """A mount. `key` is its key in the launcher, and names the backing folder (make-userland)."""
 
     path: str
     key: str
@@ -36,7 +36,7 @@ class Mount:
 
     @property
     def behind(self) -> str:
-        """Where this node's own is."""
+        """The path of this node's own file system."""
         return f"/run/ssi/{self.key}"
 
 
@@ -47,7 +47,7 @@ QUEUES = Mount("/dev/mqueue", "mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, 0o4177
 
 
 async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
-    """Return the channel of `mount`, an earlier daemon's if there is one; None if it fails."""
+    """Return the channel of `mount`, reusing an earlier ssid's; None if the mount fails."""
     await launcher.wait_connected()
     sign = f"{mount.key}-mounted"
     kept, mounted = (launcher.kept.pop(key, None) for key in (mount.key, sign))
@@ -55,7 +55,7 @@ async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
         os.close(mounted)
         return Channel(kept, mount.path, restarted=True)
     if kept is not None:
-        os.close(kept)  # its daemon was killed before it was mounted, or right behind
+        os.close(kept)  # the previous ssid was killed before the mount, or right after
     fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
     launcher.keep(mount.key, fd)
     try:
@@ -68,7 +68,7 @@ async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
 
 
 async def _mount_by_thread(mount: Mount, fd: int) -> None:
-    """Mount it in a thread of its own, which enters the userland and ends there."""
+    """Mount the file system in a new thread, which enters the userland and ends there."""
     loop = asyncio.get_running_loop()
     done: asyncio.Future[None] = loop.create_future()
 
@@ -94,7 +94,7 @@ def _mount(mount: Mount, fd: int) -> None:
         _check(libc.setns(userland, CLONE_NEWNS), "entering the userland")
     finally:
         os.close(userland)
-    # What an earlier daemon has mounted, and not given to the launcher before it was killed.
+    # Remove the mounts that an earlier ssid did not give to the launcher before being killed.
     while libc.umount2(path, MNT_DETACH) == 0:
         pass
     options = (

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The processes that run on this node, as they are told to the others: what has changed since."""
+"""This node's processes, reported to other nodes as the changes since their last request."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ from ssi.node.process.places import Places
 logger = logging.getLogger(__name__)
 
 FRESH_S = 0.1
-"""Who asks sooner than that hears the same."""
+"""A request within this time of the last scan gets the same rows."""
 
 MAX_FILE = 16384
 MAX_MEMORY = 16384
-"""Bytes of a command line or an environment that are told; more than that few people read."""
+"""The most bytes reported of a command line or an environment; few people read more."""
 
 PART = 48 * 1024
 """Bytes of rows in a part, about."""
 
 QUIET_S = 10.0
-"""Files of processes that nobody has asked about for so long are closed."""
+"""ssid closes the processes' files after this time without a request."""
 
 SLOW_S = 1.0
 REMEMBERED = 10000
 
 
 class _Watched:
-    """A process whose files stay open while it is asked about: to read one again is one call."""
+    """A process whose files stay open between requests, so that a reread is one system call."""
 
     def __init__(self, pid: int) -> None:
-        """Raises OSError when it is gone."""
+        """Open the process's files; raises OSError if the process is gone."""
         self.row: Row | None = None
         self.seen = ("", "")
         self._pid = pid
@@ -60,7 +60,7 @@ class _Watched:
             raise
 
     def read(self) -> tuple[str, str]:
-        """Return stat and status; raises OSError when it is gone."""
+        """Return stat and status; raises OSError if the process is gone."""
         if not self._files:
             self._open()
         stat, status = (os.pread(fd, MAX_FILE, 0) for fd in self._files)
@@ -95,7 +95,7 @@ def _read_memories(pids: Collection[int]) -> Mapping[int, Memory]:
 
 
 class Own:
-    """Answers the others' questions about this node's processes."""
+    """Answers other nodes' requests about this node's processes."""
 
     def __init__(self, places: Places) -> None:
         self._places = places
@@ -114,7 +114,7 @@ class Own:
         self._resting: asyncio.TimerHandle | None = None
 
     async def answer(self, call: Call) -> Message:
-        """Tell what has changed since what the caller knows, or all."""
+        """Send the rows changed since the caller's last request, or all rows."""
         life = wire.get_text(call.body, "life")
         since = wire.get_int(call.body, "since", 0, 2**53)
         await self.look()
@@ -146,14 +146,14 @@ class Own:
             watched.close()
 
     def close(self) -> None:
-        """Look no more."""
+        """Stop watching all processes."""
         if self._resting:
             self._resting.cancel()
         for pid in list(self._watched):
             self._drop(pid)
 
     async def look(self) -> None:
-        """See what has changed."""
+        """Scan the processes for changes."""
         async with self._lock:
             if time.monotonic() - self._looked < FRESH_S:
                 return
@@ -176,7 +176,7 @@ class Own:
         return changed
 
     def _read(self, pid: int) -> tuple[str, str] | None:
-        """Return stat and status, None when it is gone."""
+        """Return stat and status; None if the process is gone."""
         for _ in range(2):  # the number may be another process's now
             try:
                 if pid not in self._watched:
@@ -212,7 +212,7 @@ class Own:
             self._gone.pop(pid, None)
 
     async def _read_memories(self, pids: Collection[int]) -> Mapping[int, Memory]:
-        """Return what can be read within a second: one may be held for as long as the root is."""
+        """Read the memories, for a second at most: a blocked root may keep a memory locked."""
         if self._reading and not self._reading.done():
             return {}
         loop = asyncio.get_running_loop()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where in /proc something is, as a number that the kernel keeps and any daemon understands.
+"""Places in /proc, encoded as numbers that the kernel keeps and any ssid can decode.
 
-The number holds all there is to know, so that a daemon that was started again needs no memory.
+The number describes the place fully, so a restarted ssid needs no saved state.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ OWNERS_FOLDER = stat.S_IFDIR | 0o500
 LINK = stat.S_IFLNK | 0o777
 
 TABLE = ("stat", "status", "cmdline", "environ", "comm", "statm", "where")
-"""Made of what nodes tell of all their processes."""
+"""The files made from the rows that nodes report for all their processes."""
 
 GOTO, CANTMOVE = "goto", "cantmove"
 CONTROL = ".ssi"
-"""The folder that has these two of every process."""
+"""The folder that has goto and cantmove of every process."""
 
 NAMES = {
     **dict.fromkeys(TABLE, FILES),
@@ -42,7 +42,7 @@ NAMES = {
     ), FILES),
     **dict.fromkeys((GOTO, CANTMOVE), LINK),
 }  # fmt: skip
-"""What there may be in a process's folder, and how it is shown."""
+"""The names that a process's folder may have, and their modes."""
 
 _ORDER = list(NAMES)
 
@@ -56,7 +56,7 @@ SYSTEM = ("loadavg", "meminfo", "stat", "cpuinfo")
 
 SYSVIPC = "sysvipc"
 TABLES = ("sysvipc/msg", "sysvipc/sem", "sysvipc/shm")
-"""A folder of the root, and what is in it."""
+"""The files in the root's folder SYSVIPC."""
 
 _OF_ALL = (*SYSTEM, SYSVIPC, *TABLES)
 
@@ -75,7 +75,7 @@ def is_number(name: str) -> bool:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Place:
-    """Something of a foreign process: its folder, or what NAMES has, or what is in a folder there.
+    """A foreign process's folder, an entry from NAMES, or an entry of a subfolder.
 
     `number` is a descriptor, a thread or the index of a namespace, and -1 where there is none;
     `below` a name in a thread's folder.
@@ -97,7 +97,7 @@ class Place:
 
     @property
     def path(self) -> str:
-        """Where it is below the process's folder."""
+        """The path below the process's folder."""
         if self.number < 0:
             return self.name
         last = NAMESPACES[self.number] if self.name == "ns" else str(self.number)
@@ -105,7 +105,7 @@ class Place:
 
     @property
     def mode(self) -> int:
-        """How it is shown."""
+        """The mode that stat shows."""
         if self.below:
             return NAMES[self.below]
         if self.number >= 0:
@@ -114,11 +114,11 @@ class Place:
 
     @property
     def is_tabled(self) -> bool:
-        """Whether it is a file of TABLE."""
+        """Whether the place is a file of TABLE."""
         return self.number < 0 and self.name in TABLE
 
     def child(self, name: str) -> Place:
-        """Return what is called `name` in this folder; raises FileNotFoundError."""
+        """Return the place called `name` in this folder; raises FileNotFoundError."""
         if not self.name and name in NAMES:
             return Place(self.pid, name)
         if self.name == "task" and self.number >= 0 and not self.below and name in NAMES:
@@ -131,7 +131,7 @@ class Place:
 
 
 def place_of(node: int) -> Place | None:
-    """Return the place with this number, None if it is not of a foreign process."""
+    """Return the place with this number; None unless the place is a foreign process's."""
     if node >> _KIND != _FOREIGN:
         return None
     first, second = node >> 32 & 63, node & 63
@@ -143,12 +143,12 @@ def place_of(node: int) -> Place | None:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class ControlPlace:
-    """The folder CONTROL, or a folder PID-TID there, or what is in that: GOTO or CANTMOVE."""
+    """The folder CONTROL, a subfolder PID-TID, or that subfolder's file GOTO or CANTMOVE."""
 
     pid: int = 0
     name: str = ""
     thread: int = 0
-    """Who has opened it."""
+    """The thread that opened the file."""
 
     @property
     def node(self) -> int:
@@ -157,7 +157,7 @@ class ControlPlace:
         return _CONTROL << _KIND | kind << 44 | self.thread << 22 | self.pid
 
     def child(self, name: str) -> ControlPlace:
-        """Return what is called `name` in this folder; raises FileNotFoundError."""
+        """Return the place called `name` in this folder; raises FileNotFoundError."""
         if self.pid and not self.name and name in {GOTO, CANTMOVE}:
             return ControlPlace(self.pid, name, self.thread)
         pid, _, thread = name.partition("-")
@@ -169,7 +169,7 @@ class ControlPlace:
 
 
 def control_of(node: int) -> ControlPlace | None:
-    """Return the place with this number, None if it is none of CONTROL."""
+    """Return the place with this number; None for a place outside CONTROL."""
     if node >> _KIND != _CONTROL:
         return None
     name = ("", GOTO, CANTMOVE)[node >> 44 & 3]
@@ -182,12 +182,12 @@ def link_of(place: Place, thread: int) -> bytes:
 
 
 def system_node(name: str) -> int:
-    """Return the number of what tells of the whole cluster."""
+    """Return the number of a clusterwide entry."""
     return _SYSTEM << _KIND | _OF_ALL.index(name)
 
 
 def system_of(node: int) -> str | None:
-    """Return the name of that with this number."""
+    """Return the name of the clusterwide entry with this number."""
     return _OF_ALL[node & 0xFF] if node >> _KIND == _SYSTEM else None
 
 
@@ -195,6 +195,6 @@ def local_node(name: str) -> int:
     """Return the number of an entry that is the kernel's own."""
     if name.isdigit():
         return _LOCAL << _KIND | int(name)
-    # No PID's, and the same in every daemon.
+    # The number differs from any PID's, and is the same in every ssid.
     digest = hashlib.blake2s(name.encode(errors="surrogateescape"), digest_size=7).digest()
     return _LOCAL << _KIND | 1 << 59 | int.from_bytes(digest, "little")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Files that are read piece by piece: each reader finds all pieces of one moment.
 
-The kernel opens no file here, it only reads: so a reader is known by its thread and the file.
+The kernel sends reads but no opens, so ssid identifies a reader by its thread and the file.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from collections.abc import Awaitable, Callable
 from ssi.node.proc.fuse import Request
 
 LAST_S = 5.0
-"""From a read of the beginning to that of the end."""
+"""The longest time from the first read of a file to the last."""
 
 MOST = 64
 
 
 class Readings:
-    """What was read last, by reader."""
+    """The content that each reader read last."""
 
     def __init__(self) -> None:
         self._known: dict[tuple[int, int], tuple[float, bytes]] = {}
 
     async def read(self, request: Request, find: Callable[[], Awaitable[bytes]]) -> bytes:
-        """Return the piece that is wanted of what `find` returns, which is asked for the first."""
+        """Return the requested piece of the content; call `find` for the first piece."""
         _, offset, size = request.reading
         reader = request.node, request.pid
         begun, data = self._known.pop(reader, (-math.inf, b""))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node tells of one of its processes, and the files that are made of it."""
+"""The row that a node reports for a process, and the files made from the row."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SECRETS = (26, 27, 28, 29, 30, 35, 45, 46, 47, 48, 49, 50, 51)
 
 
 def split_stat(stat: str) -> tuple[str, list[str]]:
-    """Return what stat has up to the name, and the fields behind it; raises ProtocolError."""
+    """Return stat's text up to the name, and the later fields; raises ProtocolError."""
     head, bracket, rest = stat.rpartition(")")
     fields = rest.split()
     if not bracket or len(fields) < _LAST - _FIRST + 1 or not fields[START - _FIRST].isdigit():
@@ -47,13 +47,13 @@ def parse_status(status: str) -> Mapping[str, str]:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Memory:
-    """What a process has in its memory, and who may see that."""
+    """A process's command line and environment, and the owner who may read them."""
 
     cmdline: bytes = b""
     environ: bytes = b""
     uid: int = 0
     gid: int = 0
-    """Root's where the process is not to be looked into."""
+    """The owner is root if the process must not be inspected."""
 
 
 NO_MEMORY = Memory()
@@ -74,11 +74,11 @@ class Row:
 
     @property
     def start(self) -> int:
-        """When it was started, in ticks since its node was booted."""
+        """The process's start time, in ticks since its node was booted."""
         return int(split_stat(self.stat)[1][START - _FIRST])
 
     def dump(self) -> Message:
-        """Return it as a message."""
+        """Return the row as a message."""
         return {
             "pid": self.pid, "stat": self.stat, "status": self.status,
             "cmdline": wire.put_bytes(self.memory.cmdline),
@@ -88,7 +88,7 @@ class Row:
 
     @classmethod
     def load(cls, message: Mapping[str, object]) -> Row:
-        """Read it from a message, or raise ProtocolError."""
+        """Read a row from a message, or raise ProtocolError."""
         texts = [wire.get_text(message, key) for key in ("stat", "status")]
         if not all(text.isascii() or max(text) <= "\xff" for text in texts):
             raise ProtocolError("a character that is no byte")
@@ -101,8 +101,8 @@ class Row:
     def render(self, name: str, node: int, shift: int) -> bytes:
         """Return the content of a file of places.TABLE.
 
-        `node` is where it runs, `shift` what is added to ticks since that node's boot to have ticks
-        since the reader's.
+        `node` is the process's node. Adding `shift` converts ticks since that node's boot to ticks
+        since the boot of the reader's node.
         """
         match name:
             case "stat":
@@ -123,7 +123,7 @@ class Row:
 
     def _shifted(self, shift: int) -> str:
         head, fields = split_stat(self.stat)
-        # The kernel has no number for what began before it did.
+        # stat cannot express a start before the kernel's boot.
         fields[START - _FIRST] = str(max(0, self.start + shift))
         return f"{head} {' '.join(fields)}\n"
 

@@ -24,7 +24,7 @@ OPEN_FILES = 1 << 17
 
 
 class Proc:
-    """Shows the cluster's processes here, and this node's to the others."""
+    """Shows the cluster's processes here, and this node's processes to other nodes."""
 
     def __init__(
         self, cluster: Cluster, ics: Ics, launcher: Launcher, places: Places,

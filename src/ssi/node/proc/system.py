@@ -27,7 +27,7 @@ FRESH_S = 0.2
 SILENT_S = 2.0
 
 ONE_VALUE = {"Hugepagesize"}
-"""What is not more because there are more nodes."""
+"""The fields of meminfo that are not summed over the nodes."""
 
 LONG = 16384
 """Characters: a machine may have hundreds of processors, which are much alike."""
@@ -90,7 +90,7 @@ def _parse_meminfo(text: str) -> Mapping[str, tuple[int, str]]:
 
 
 def merge_meminfo(texts: Sequence[str], own: str) -> str:
-    """Return the sums of all that `own` has."""
+    """Return the sum of each field that `own` has."""
     parsed = [_parse_meminfo(text) for text in texts]
     lines = []
     for name, (number, unit) in _parse_meminfo(own).items():
@@ -102,7 +102,7 @@ def merge_meminfo(texts: Sequence[str], own: str) -> str:
 
 
 def shorten_cpuinfo(text: str) -> str:
-    """Return what others are told: of all processors but the first, if they are many, a line."""
+    """Return cpuinfo for other nodes; if long, cut each processor but the first to one line."""
     first, *others = text.strip("\n").split("\n\n")
     if len(text) > LONG:
         others = [block.partition("\n")[0] for block in others]
@@ -110,7 +110,7 @@ def shorten_cpuinfo(text: str) -> str:
 
 
 def merge_cpuinfo(texts: Sequence[str], _: str) -> str:
-    """Return all processors, numbered on from text to text, as those in stat are."""
+    """Return all processors, numbered on from text to text, as in stat."""
     blocks = [block for text in texts for block in text.strip("\n").split("\n\n")]
     merged = []
     for number, block in enumerate(blocks):
@@ -133,12 +133,12 @@ def _read_own() -> Mapping[str, str]:
 
 
 async def answer_system(_: Call) -> Message:
-    """Tell this node's."""
+    """Return this node's four files."""
     return dict(_read_own())
 
 
 class System:
-    """The four files, all of one moment; and those of sysvipc."""
+    """The four files, all of one moment; and the files of sysvipc."""
 
     def __init__(self, table: Table, sysvipc: Sysvipc, ics: Ics) -> None:
         self._table = table
@@ -150,7 +150,7 @@ class System:
         self._lock = asyncio.Lock()
 
     async def read(self, name: str) -> bytes:
-        """Return the content of one as it is now or was a moment ago."""
+        """Return a file's content of now or of a moment ago."""
         if name in TABLES:
             return await self._sysvipc.read(name)
         async with self._lock:

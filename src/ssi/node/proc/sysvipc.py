@@ -23,21 +23,21 @@ SILENT_S = 2.0
 MEMORY = "sysvipc/shm"
 SHMID, CPID, LPID, NATTCH, ATIME, DTIME = 1, 4, 5, 6, 11, 12
 WIDTHS = (10, 10, 5, 21, 5, 5, 6, 5, 5, 5, 5, 10, 10, 10, 21, 21)
-"""Of the columns of shared memory."""
+"""The column widths of the shared memory table."""
 
 
 def read_own() -> Mapping[str, str]:
-    """Return this node's, by name."""
+    """Return this node's tables, by name."""
     return {name: Path("/proc", name).read_text() for name in TABLES}
 
 
 async def answer_tables(_: Call) -> Message:
-    """Tell this node's."""
+    """Send this node's tables to the caller."""
     return dict(read_own())
 
 
 def merge(name: str, texts: list[str]) -> str:
-    """Return one table with the rows of all, below the first one's head."""
+    """Return one table with the rows of all tables, below the first table's header."""
     head, _, _ = texts[0].partition("\n")
     rows = [row for text in texts for row in text.splitlines()[1:]]
     if name == MEMORY:
@@ -46,7 +46,7 @@ def merge(name: str, texts: list[str]) -> str:
 
 
 def unite(rows: list[str]) -> list[str]:
-    """Return them with one for each segment that several nodes have, as its home has it."""
+    """Merge the rows of each segment that several nodes have, based on the home's row."""
     found: dict[str, list[list[str]]] = {}
     for row in rows:
         fields = row.split()
@@ -55,7 +55,7 @@ def unite(rows: list[str]) -> list[str]:
 
 
 def _unite(same: list[list[str]]) -> str:
-    # Who made it is known at home.
+    # Only the home knows the segment's creator.
     fields = max(same, key=lambda one: int(one[CPID])).copy()
     fields[NATTCH] = str(sum(int(one[NATTCH]) for one in same))
     used = [max(int(one[ATIME]), int(one[DTIME])) for one in same]
@@ -73,7 +73,7 @@ class Sysvipc:
         self._ics = ics
 
     async def read(self, name: str) -> bytes:
-        """Return the content of one as it is now."""
+        """Return the current content of a table."""
         asked = await asyncio.gather(*map(self._ask, sorted(self._others())))
         texts = [read_own()[name], *(one[name] for one in asked if one)]
         return merge(name, texts).encode()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The processes of the other nodes, as these have told of them."""
+"""The processes that the other nodes have reported."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ssi.node.processes import HZ
 logger = logging.getLogger(__name__)
 
 FRESH_S = 0.25
-"""What has been asked for so lately is not asked for again."""
+"""ssid does not repeat a request within this time."""
 
 SILENT_S = 2.0
 """A listing waits so long for a node that does not answer."""
@@ -31,7 +31,7 @@ QUESTION = "processes"
 
 @dataclasses.dataclass(slots=True)
 class _Told:
-    """What a node has told."""
+    """A node's last report."""
 
     life: str = ""
     number: int = 0
@@ -63,14 +63,14 @@ class Table:
         return frozenset(state.view.alive if state else ()) - {self._cluster.node}
 
     def find(self, pid: int) -> tuple[int, Row] | None:
-        """Return the node of a process and what it told, None if no other node has it."""
+        """Return a process's node and row; None if no other node has the process."""
         for node in self.others:
             if row := self._told[node].rows.get(pid) if node in self._told else None:
                 return node, row
         return None
 
     def __iter__(self) -> Iterator[int]:
-        """Yield the PIDs of all of them; of none twice."""
+        """Yield the PID of each foreign process once."""
         seen: set[int] = set()
         for node in self.others & self._told.keys():
             rows = self._told[node].rows.keys()
@@ -82,13 +82,13 @@ class Table:
         return round((self._told[node].booted - _booted()) * HZ)
 
     async def refresh(self, on_change: OnChange) -> None:
-        """Know what is true now; `on_change` has taken what differs when this returns."""
+        """Update the table, and pass the changed PIDs to `on_change` before returning."""
         if self._asking is None:
             if time.monotonic() - self._asked < FRESH_S:
                 return
             self._asking = asyncio.create_task(self._ask_all(on_change))
             self._asking.add_done_callback(self._end_asking)
-        # Who is cancelled must not take the others' answer with him.
+        # A cancelled caller must not cancel the request that other callers wait for.
         await asyncio.shield(self._asking)
 
     def _end_asking(self, _: asyncio.Task[None]) -> None:
@@ -105,7 +105,7 @@ class Table:
             await on_change(changed)
 
     async def _ask(self, node: int) -> Collection[int]:
-        """Ask one node; return the PIDs of what has changed."""
+        """Ask one node; return the PIDs of the changed processes."""
         told = self._told.get(node, _Told())
         body = {"life": told.life, "since": told.number}
         rows: list[Message] = []

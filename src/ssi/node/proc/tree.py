@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is in /proc, and who sees what: the kernel's own, and the processes of other nodes."""
+"""The contents of /proc for each caller: the kernel's own entries, and foreign processes."""
 
 from __future__ import annotations
 
@@ -53,13 +53,13 @@ SHORT_S = 1.0
 """A process that has ended may seem to be there for so long, unless /proc is listed."""
 
 CLUSTER, LOCAL = 0, 1
-"""Handles of folders: what is shown of the root."""
+"""Handles of folders, which select the contents of the root's listing."""
 
 OPT_OUT = b"SSI_PROC=local"
 SLOW_S = 1.0
 
 PIDS = 1 << 32
-"""In a listing of the root: the offset of PID 0. Before it is the system's."""
+"""The offset of PID 0 in a listing of the root. The system's entries come before."""
 
 Notify = Callable[[list[bytes]], Awaitable[None]]
 
@@ -72,7 +72,7 @@ async def _wants_local(request: Request) -> bool:
     """Tell whether the caller has opted out."""
     if not request.pid:
         return False
-    # Another of his threads may hold his memory for as long as the root is held.
+    # Another thread of the caller may keep the memory locked while the root is blocked.
     reading = asyncio.get_running_loop().run_in_executor(None, _read_environment, request.pid)
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(SLOW_S):
@@ -87,7 +87,7 @@ class Tree:
         self, table: Table, files: Files, system: System, places: Places,
         control: Control, notify: Notify, *, restarted: bool,
     ) -> None:  # fmt: skip
-        """`restarted`: the kernel may have cached what an earlier daemon has told."""
+        """`restarted`: the kernel may have cached an earlier ssid's answers."""
         self._table = table
         self._files = files
         self._system = system
@@ -97,7 +97,7 @@ class Tree:
         self._restarted = restarted
         self._readings = Readings()
         self._sizes: dict[Place, int] = {}
-        """Of the files of TABLE that the kernel may have cached."""
+        """The sizes of the files of TABLE that the kernel may have cached."""
         self._modes: dict[str, int] = {}
         self._answer = answer_by({
             Op.LOOKUP: self._answer_lookup, Op.GETATTR: self._answer_getattr,
@@ -135,7 +135,7 @@ class Tree:
         local = request.node == fuse.ROOT and await _wants_local(request)
         return fuse.pack_open(LOCAL if local else CLUSTER)
 
-    # -- what there is ---------------------------------------------------------------------------
+    # -- processes -------------------------------------------------------------------------------
 
     def _is_local(self, pid: int) -> bool:
         if pid in self._places.arriving:
@@ -160,7 +160,7 @@ class Tree:
         return data
 
     async def _tell(self, changed: Collection[int]) -> None:
-        """Have the kernel forget, or know, what has changed."""
+        """Invalidate or update the kernel's cache of the changed processes."""
         notices = []
         for pid in changed:
             found = self._table.find(pid)
@@ -190,9 +190,9 @@ class Tree:
         return Entry(attributes, name_s, LONG_S)
 
     def _foreign(self, place: Place, node: int, row: Row) -> Entry:
-        """Return the entry of something of another node's process."""
+        """Return the entry for a place of a foreign process."""
         began = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-        # Unlike its stat, this can be before our boot.
+        # Unlike the start time in stat, this time can be before this node's boot.
         ticks = row.start + self._table.shift_of(node)
         size, flags = 0, fuse.UNSIZED if stat.S_ISREG(place.mode) else 0
         name_s, attributes_s = LONG_S if place.number < 0 else 0.0, 0.0
@@ -220,7 +220,7 @@ class Tree:
         folder, node, row = self._find(request.node)
         place = folder.child(name)
         if place.number >= 0 and not place.below:
-            # There are only those that there are.
+            # Only the process's node knows which descriptors, threads and namespaces exist.
             above = Place(place.pid, place.name)
             last = place.path.rpartition("/")[2]
             if last not in await self._files.list(node, above, request.uid):
@@ -242,7 +242,7 @@ class Tree:
         if pid >= RANGE:
             await self._refresh()
             found = self._table.find(pid)
-            # As long as a body begins, the process is what begins it: its ghost.
+            # While a body is starting, /proc shows its ghost.
             if found or self._places.is_ghost(pid):
                 return self._foreign(Place(pid), *found) if found else self._local(name, 0.0)
         raise FileNotFoundError(errno.ENOENT, name)

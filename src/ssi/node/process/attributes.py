@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a process is allowed and where it runs: limits, scheduling, processors.
+"""Limits, scheduling and processor affinity of foreign processes.
 
-A call on a process of another node is made there, by its daemon, with the caller's bytes; what the
-kernel would refuse the caller is refused before.
+The ssid of the process's node makes the call with the caller's bytes. That ssid first refuses any
+call that the kernel would refuse the caller.
 """
 
 from __future__ import annotations
@@ -34,21 +34,21 @@ LIMITS = 16
 PAGE = 4096
 
 MAX_BYTES = PAGE + 8
-"""Bytes that are looked at of what the caller says the size of: so many that, of attributes, the
-kernel refuses them, and of processors has none."""
+"""The most bytes used of a buffer whose size the caller gives. The kernel refuses attributes of
+this size, and has no processor set so large."""
 
 _PRIORITY = struct.Struct("=i")
 _LIMIT = struct.Struct("=QQ")
 
 ATTRIBUTES = struct.Struct("=IIQiIQQQII")
-"""sched_attr: size, policy, flags, nice, priority, then what only deadlines and clamps need."""
+"""sched_attr: size, policy, flags, nice, priority, then the fields for deadlines and clamps."""
 MIN_ATTRIBUTES = 48
 
-# Its flags.
+# The flags of sched_attr.
 RESET_ON_FORK, KEEP_POLICY, KEEP_PARAMS = 1, 8, 16
 ALL_FLAGS = 127
 
-# What ioprio_set gives: its class is above these bits, its level in the lowest three.
+# The value of ioprio_set has its class above these bits, and its level in the lowest three.
 CLASS_SHIFT = 13
 CLASS_REALTIME, CLASS_IDLE = 1, 3
 WHO_PROCESS = 1
@@ -59,16 +59,16 @@ _FAIR = {os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE}
 
 
 class Role(enum.Enum):
-    """What an argument is."""
+    """The meaning of a system call's argument."""
 
     PID = enum.auto()
     VALUE = enum.auto()
     FLAGS = enum.auto()
     """Another number."""
     GIVEN = enum.auto()
-    """Where bytes are."""
+    """The address of the input buffer."""
     TAKEN = enum.auto()
-    """Where bytes are to be."""
+    """The address of the output buffer."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -78,9 +78,9 @@ class Layout:
     number: int
     """On x86-64."""
     arguments: tuple[Role | int, ...]
-    """Of a number: with another one the call is the kernel's affair."""
+    """A number is a required value: ssid leaves a call with another value to the kernel."""
     size: int = 0
-    """Of the bytes; 0: the value says it."""
+    """The buffer's size; 0 if the VALUE argument gives the size."""
 
     def size_for(self, value: int) -> int:
         """Return how many bytes a call with `value` gives or takes."""
@@ -91,7 +91,7 @@ class Layout:
         return call.arguments[self.arguments.index(role)] if role in self.arguments else 0
 
     def fits(self, call: HeldCall) -> bool:
-        """Tell whether the arguments of `call` are those of a call that we make."""
+        """Tell whether the arguments of `call` have the required values."""
         pairs = zip(self.arguments, call.arguments, strict=False)
         return all(isinstance(what, Role) or as_int(said) == what for what, said in pairs)
 
@@ -115,7 +115,7 @@ _NAMES = {layout.number: name for name, layout in LAYOUTS.items()}
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Attempt:
-    """A call of somebody's on a process of this node."""
+    """A caller's system call on a process of this node."""
 
     name: str
     pid: Pid
@@ -137,7 +137,7 @@ def load_attempt(message: Message) -> Attempt:
 
 
 class Attributes:
-    """Takes such calls here, and makes them for other nodes."""
+    """Judges this node's calls on foreign processes, and makes the calls of other nodes."""
 
     def __init__(self, foreign: Foreign, ics: Ics) -> None:
         self._foreign = foreign
@@ -149,7 +149,7 @@ class Attributes:
         name = _NAMES[call.number]
         layout = LAYOUTS[name]
         pid = as_int(layout.read(call, Role.PID))
-        # The kernel says what it says of negative ones.
+        # The kernel gives its own error for a negative PID.
         if pid < 0 or not layout.fits(call) or self._foreign.is_here(call, pid):
             return GO_ON
         value, flags = (layout.read(call, role) % 2**32 for role in (Role.VALUE, Role.FLAGS))
@@ -186,7 +186,7 @@ class Attributes:
 def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
     """Return the sched_attr whose first bytes `read` gives; None if the kernel refuses its size.
 
-    It says so before it looks for the process, and writes there what size it knows.
+    The kernel checks the size before the PID, and writes its own size into the structure.
     """
     size = int.from_bytes(read(4), "little") or MIN_ATTRIBUTES
     if not MIN_ATTRIBUTES <= size <= PAGE:
@@ -203,7 +203,7 @@ def _make(attempt: Attempt) -> tuple[int, bytes]:
     layout = LAYOUTS[attempt.name]
     size = layout.size_for(attempt.value)
     taken = ctypes.create_string_buffer(size) if attempt.takes and size else None
-    # What its value says the size of may be longer than what of it is looked at.
+    # The caller's buffer may be longer than the part that ssid uses.
     is_size = not layout.size and {Role.GIVEN, Role.TAKEN} & set(layout.arguments)
     said: Mapping[Role, object] = {
         Role.PID: attempt.pid, Role.GIVEN: attempt.given or None, Role.TAKEN: taken,
@@ -211,7 +211,7 @@ def _make(attempt: Attempt) -> tuple[int, bytes]:
     }  # fmt: skip
     arguments = [said[what] if isinstance(what, Role) else what for what in layout.arguments]
     result = syscall(layout.number, *arguments)
-    # A set of processors says how long it is; what else is written is written wholly.
+    # sched_getaffinity returns the length written; the other calls fill the whole buffer.
     return result, taken.raw[: result or None] if taken else b""
 
 
@@ -221,7 +221,7 @@ def _make(attempt: Attempt) -> tuple[int, bytes]:
 def owns(caller: Caller, target: Caller, capabilities: int) -> bool:
     """Tell whether `caller` may change where and how `target` runs, which has those capabilities.
 
-    Who is not root is taken for somebody without any, and cannot change who has some.
+    A caller other than root counts as having no capabilities, and cannot change a target with any.
     """
     effective = caller.uids[1]
     return effective == 0 or (effective in target.uids[:2] and not capabilities)
@@ -239,10 +239,10 @@ def raises_hard(old: tuple[int, int], new: tuple[int, int]) -> bool:
 
 
 def may_schedule(was: int, policy: int, *, is_owner: bool) -> bool:
-    """Tell whether somebody who is not root may change a process's policy from `was`.
+    """Tell whether a caller other than root may change a process's policy from `was`.
 
-    Realtime is root's, as it is with the kernel where no limit says otherwise. Nor may others take
-    back what holds a process down: that it is idle, or loses its policy when it forks.
+    Only root may set a realtime policy, as in the kernel where no limit says otherwise. Only root
+    may lift SCHED_IDLE or SCHED_RESET_ON_FORK.
     """
     if not is_owner or was & os.SCHED_RESET_ON_FORK & ~policy:
         return False
@@ -259,9 +259,9 @@ def is_policy(policy: int, priority: int) -> bool:
 
 
 def may_set_attributes(was: int, nice: tuple[int, int], policy: int, *, is_owner: bool) -> bool:
-    """Tell whether somebody who is not root may change a process's policy and niceness.
+    """Tell whether a caller other than root may change a process's policy and niceness.
 
-    `nice` is what it was and is to be.
+    `nice` is the old and the new niceness.
     """
     gains = policy in {os.SCHED_OTHER, os.SCHED_BATCH} and nice[1] < nice[0]
     return may_schedule(was, policy, is_owner=is_owner) and not gains
@@ -282,13 +282,13 @@ def may_prioritise(caller: Caller, target: Caller, value: int, capabilities: int
 
 
 def check(attempt: Attempt) -> None:
-    """Raise OSError if the kernel would not let the caller; what it lets nobody it says itself."""
+    """Raise OSError if the caller lacks permission; leave invalid calls to the kernel."""
     if rule := _RULES.get(attempt.name):
         rule(attempt, read_caller(attempt.pid))
 
 
 def _read_capabilities(thread: int) -> int:
-    """Return those that a thread of this node may use; raises OSError when it is gone."""
+    """Return a local thread's permitted capabilities; raises OSError if the thread is gone."""
     lines = read_record(f"/proc/{thread}/status").splitlines()
     return next(int(line.split()[1], 16) for line in lines if line.startswith("CapPrm:"))
 
@@ -298,7 +298,7 @@ def _refuse() -> None:
 
 
 def _refuse_unknown() -> None:
-    # Said by us and not left to the kernel, which may know more than we do and is asked by root.
+    # ssid refuses unknown values itself: the kernel may know more values, and ssid calls as root.
     raise OSError(errno.EINVAL, "no such thing")
 
 

@@ -29,7 +29,7 @@ from ssi.node.runner import receive_request
 
 
 class Births:
-    """Starts them, each with the descriptors of its ghost."""
+    """Starts bodies, each with the descriptors of its ghost."""
 
     def __init__(self, bodies: Bodies, stand_ins: StandIns, device: Device, ics: Ics) -> None:
         self._bodies = bodies
@@ -46,7 +46,7 @@ class Births:
         if self._bodies.find_by_ghost(key) and key not in self._bodies.starting:
             return {"error": 0, "what": ""}
         if key not in self._bodies.starting:
-            # Not by the caller's task: his daemon may be killed, and the next one asks again.
+            # A separate task: the caller's ssid may be killed, and the next ssid asks again.
             self._bodies.starting[key] = task = asyncio.create_task(
                 self._start(call.node, key, call.body, request)
             )
@@ -88,7 +88,7 @@ class Births:
         self, body: Body, descriptors: Sequence[Descriptor], fds: dict[int, int]
     ) -> None:
         """Put a descriptor of this daemon into `fds` for each number that the body is to have."""
-        # By the mounts that the body sees: CRIU could not move one that has a file of others.
+        # Use the body's mounts: CRIU cannot move a process that has a file of other mounts.
         sees = self._stand_ins.parent_of(None, body.devices).pid
         firsts = [one for one in descriptors if one.same_as < 0]
         openers = [
@@ -110,9 +110,9 @@ class Births:
                     os.close(locker)
 
     def _use_ghost(self, body: Body, one: Descriptor) -> Callable[[], int]:
-        """Return what opens the remote device for one of the ghost's descriptors."""
+        """Return a function that opens the remote device for one of the ghost's descriptors."""
         flags = one.flags & (os.O_ACCMODE | os.O_NONBLOCK)
-        # Counted first: its close may be heard of before its open has returned.
+        # Count first: the kernel may report the close before the open has returned.
         body.handles[one.fd] = body.handles.get(one.fd, 0) + 1
         return functools.partial(
             self._device.open_here, self._bodies.handle_of(body, one.fd), flags
@@ -120,7 +120,7 @@ class Births:
 
 
 def _open_each(openers: Sequence[Callable[[], int]]) -> list[int]:
-    """Return what they open, or nothing if one fails."""
+    """Return the descriptors that `openers` open; close them all if an opener fails."""
     opened: list[int] = []
     try:
         opened.extend(opener() for opener in openers)
@@ -136,7 +136,7 @@ def load_devices(wishes: Message) -> int:
 
 
 def _load_program(wishes: Message, request: frames.Call) -> tuple[Program, int, int]:
-    """Return what is to be started, the parent's PID and the session's."""
+    """Return the program to start, the parent's PID and the session's ID."""
     parent, session = (wire.get_int(wishes, key, 0, MAX_PID) for key in ("parent", "session"))
     pid, group = (wire.get_int(wishes, key, 1, MAX_PID) for key in ("pid", "group"))
     uids, gids = (wire.get_ints(wishes, key, 0, MAX_UID) for key in ("uids", "gids"))

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Bodies: processes that run here for ghosts of other nodes.
 
-A body is born below a stand-in of its parent, with the PID of its ghost. It outlives this daemon:
-the next one knows it by the file that is written before it is started.
+A body is born below a stand-in of its parent, with the PID of its ghost. A body outlives ssid:
+ssid writes a file before starting the body, and the next ssid reads that file.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ PREFIX = "body."
 REMEMBERED = 1000
 
 CLOSES_S = 0.01
-"""A process that ends has closed all by then: the ghost hears that with its end."""
+"""An exiting process closes all descriptors within this time, so one message reports both."""
 
 MILLION = 10**6
 FD_BITS = 20
@@ -76,18 +76,18 @@ class Bodies:
         self._by_id: dict[str, Body] = {}
         self._by_serial: dict[int, Body] = {}
         self._arrivals = Changes()
-        """Told when one that comes from another node runs, or does not come."""
+        """Notified when an arriving body runs, or its arrival fails."""
         self._closed = Changes()
         """Told when the last descriptor of a handle is closed."""
         self._last = time.clock_gettime_ns(time.CLOCK_BOOTTIME) // MILLION
-        """The highest serial number: in a millisecond no daemon before this one gave a second."""
+        """The highest serial number: no earlier ssid gave more than one number a millisecond."""
         self.starting: dict[str, asyncio.Task[Message]] = {}
-        """Those that are being started (births.py)."""
+        """The tasks that are starting bodies (births.py)."""
         self._heard: dict[str, None] = {}
-        """Signals that have been delivered: none is twice."""
+        """The signals already delivered, so that ssid delivers no signal twice."""
         self._tasks = Tasks()
         self.ready = asyncio.Event()
-        """It is known what the daemon before this one had."""
+        """Set once ssid has taken over the previous ssid's bodies."""
         cluster.on_change.append(self._look_for_losses)
         ics.serve("body-list", self._answer_list)
         ics.serve("body-signal", self._answer_signal)
@@ -100,20 +100,20 @@ class Bodies:
 
     @property
     def all(self) -> Sequence[Body]:
-        """Those that run."""
+        """The bodies that run."""
         return [body for body in self._by_id.values() if body.runs]
 
     @property
     def arriving(self) -> Sequence[Body]:
-        """Those that come from another node, and do not run yet."""
+        """The bodies that are arriving from another node, and do not run yet."""
         return [body for body in self._by_id.values() if body.life is Life.ARRIVES]
 
     async def wait_arrived(self, pid: int) -> None:
-        """Wait until process `pid`, if it comes from another node, runs here or does not."""
+        """Wait until any arrival of process `pid` has succeeded or failed."""
         await self._arrivals.wait_for(lambda: all(body.pid != pid for body in self.arriving))
 
     def find_arriving(self, key: str) -> Body | None:
-        """Return one of those."""
+        """Return the arriving body with that ID."""
         return next((body for body in self.arriving if body.id == key), None)
 
     def find_by_ghost(self, key: str) -> Body | None:
@@ -121,7 +121,7 @@ class Bodies:
         return self._by_id.get(key)
 
     def _obtain(self, key: str, home: int, tty: int, *, pinned: bool) -> Body:
-        """Return the body of that ghost: one that has left things here, or a new one."""
+        """Return the body of that ghost: the record of an earlier stay here, or a new record."""
         body = self._by_id.get(key)
         if body is None:
             return self.add(key, home, tty, pinned=pinned)
@@ -140,7 +140,7 @@ class Bodies:
         return body
 
     def expect_in_place(self, key: str, home: int, tty: int, pid: int, *, pinned: bool) -> Body:
-        """Return a body that comes to where process `pid` has stood for it."""
+        """Return an arriving body that replaces the existing process `pid`."""
         left = (one for one in self._by_id.values() if one.life is Life.REMNANT and one.pid == pid)
         if body := next(left, None):
             self._forget(body)
@@ -155,7 +155,7 @@ class Bodies:
         return body
 
     def link(self, key: str, node: int) -> Body:
-        """Return what leads to the descriptors of a remnant on another node."""
+        """Return the link to the descriptors of a remnant on another node."""
         body = self._by_id.get(key)
         if body is None:
             body = self.add(key, node, 0, pinned=False)
@@ -166,7 +166,7 @@ class Bodies:
     def expect_for_stand_in(
         self, key: str, home: int, tty: int, place: tuple[StandIn, str], *, pinned: bool
     ) -> Body:
-        """Return a body that comes to where a stand-in of it is; those below are its children."""
+        """Return an arriving body that replaces its stand-in and takes the stand-in's children."""
         one, job = place
         body = self._obtain(key, home, tty, pinned=pinned)
         body.life = Life.ARRIVES
@@ -179,30 +179,30 @@ class Bodies:
         return body
 
     async def take_back(self, one: StandIn) -> None:
-        """Have a stand-in again whose process has not come; raises OSError, SsiError."""
+        """Reinstate a stand-in whose process has not arrived; raises OSError, SsiError."""
         children = {body.job: body.pid for body in self.all if body.parent == one.pid}
         await self._stand_ins.take_back(one, children)
         self._hear_launcher(one.client)
 
     def leave_behind(self, body: Body) -> None:
-        """It has left, and is a parent here for its children."""
+        """Record that the body has left, and that a remnant stays as its children's parent."""
         body.life = Life.REMNANT
         self.save(body)
 
     async def give_back(self, body: Body) -> None:
-        """It does not come, and what has stood for it is that again (`expect_in_place`)."""
+        """Undo `expect_in_place` after a failed arrival: the process resumes its former role."""
         if body.reporter:
             self.leave_behind(body)
             self._arrivals.tell()
             return
-        # To wait for its end is nobody's affair any more.
+        # ssid no longer needs to wait for the process's end.
         body.life, body.pid = Life.HERE, 0
         await self.drop(body)
 
     # -- a daemon's beginning --------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Find those that the daemon before this one had, and be ready for more."""
+        """Take over the previous ssid's bodies, then accept new bodies."""
         await self._launcher.wait_connected()
         await self._take_over()
         await self._device.start(self._launcher, self._files.reopen)
@@ -240,11 +240,11 @@ class Bodies:
             self._forget(body)
             return
         if body.status is not None:
-            # Its ghost may not have heard of that.
+            # The ghost may not have received the status.
             body.ended.set()
             body.states.put_nowait(body.status)
         elif job is None:
-            # Never started, or nobody's child any more: then it is watched, if it is there.
+            # The body never started, or is no launcher's child now: watch the process if it exists.
             if body.pid and _is_process(body):
                 self._tasks.spawn(self._watch(body))
             elif body.pid:
@@ -263,7 +263,7 @@ class Bodies:
         self._tell_closed(body)
 
     def _tell_closed(self, body: Body) -> None:
-        """Tell a ghost of what is closed: it may not have heard so."""
+        """Report the closed descriptors again: the ghost may have missed the first report."""
         if closed := [fd for fd, count in body.handles.items() if not count]:
             twins = [twin for fd in closed for twin in body.twins.get(fd, [])]
             self._tasks.spawn(self._close(body, closed + twins))
@@ -286,7 +286,7 @@ class Bodies:
         self._lead(body)
 
     def _lead(self, body: Body) -> None:
-        """Have handles of its ghost's descriptors lead there."""
+        """Tell the porter where the handles of the ghost's descriptors lead."""
         handle = self.handle_of(body, 0)
         if body.home:
             owner, end = self.place_of(handle)
@@ -296,7 +296,7 @@ class Bodies:
             self._porter.lead_nowhere(handle)
 
     def save(self, body: Body) -> None:
-        """Have the next daemon know it as it is now."""
+        """Write the body's state for the next ssid."""
         keep_line(f"{self._folder}/{body.id}", wire.encode(body.dump()))
 
     def _forget(self, body: Body) -> None:
@@ -309,13 +309,13 @@ class Bodies:
 
     def add(self, key: str, home: int, tty: int, *, pinned: bool) -> Body:
         """Return a new body, which is not started yet."""
-        # Never that of another before it: what a failed move has left may still have its handles.
+        # Never reuse a serial number: the leftovers of a failed move may still have its handles.
         body = Body(key, home, self._last + 1, tty=tty, pinned=pinned, job=PREFIX + key)
         self._add(body)
         return body
 
     def begin(self, body: Body) -> None:
-        """It runs: from now on its ghost hears how it fares."""
+        """Mark the body as running, and start reporting its state to the ghost."""
         body.life = Life.HERE
         self._arrivals.tell()
         with contextlib.suppress(OSError):
@@ -325,7 +325,7 @@ class Bodies:
         self._start_reporter(body)
 
     def _leave_stand_in(self, parent: int) -> None:
-        """Watch those that were born below a stand-in which is none any more."""
+        """Watch the bodies whose parent is no longer a stand-in."""
         for other in self.all:
             if other.parent == parent:
                 other.parent = 0
@@ -333,7 +333,7 @@ class Bodies:
                 self.save(other)
 
     def begin_elsewhere(self, body: Body) -> None:
-        """It runs, as the child of somebody who does not tell us how it ends."""
+        """Begin a body whose parent does not report the body's end to ssid."""
         self.begin(body)
         self._tasks.spawn(self._watch(body))
 
@@ -342,13 +342,13 @@ class Bodies:
     ) -> StandIn | None:
         """Return the stand-in below which the body is to be born; None if it has no place.
 
-        Its `devices` are known. Raises OSError or SsiError if it cannot be born at all.
+        `body.devices` must be set. Raises OSError or SsiError if the body cannot be born at all.
         """
         above = await self._stand_ins.use(body, parents, session, group, body.devices)
         self._hear_launcher(self._stand_ins.parent_of(None, body.devices))
         if above:
             body.parent = above.pid
-            # There the next daemon finds it.
+            # The next ssid finds the body by its parent.
             self.save(body)
             self._hear_launcher(above.client)
             if above.above:
@@ -358,7 +358,7 @@ class Bodies:
     async def run_program(
         self, body: Body, program: Program, above: StandIn | None, fds: dict[int, int]
     ) -> None:
-        """Start the body, with descriptors of ours by its numbers; raises OSError."""
+        """Start the body; `fds` maps its descriptor numbers to ssid's. Raises OSError."""
         client = self._stand_ins.parent_of(above, body.devices)
         numbers = sorted(fds)
         opened = [fds[number] for number in numbers]
@@ -372,25 +372,25 @@ class Bodies:
             body.pid = await start(program.pid)
         except FileExistsError:
             if program.pid in self._stand_ins and await self._stand_ins.make_room(program.pid):
-                # It had children here, and is to be here itself.
+                # The process had children here, so its own stand-in had the PID.
                 body.pid = await start(program.pid)
             else:
-                # Something else here has its number, as its own ghost: it gets another.
+                # A process here, such as the body's own ghost, has the PID: take another PID.
                 body.pid = await start(0)
 
     async def wait_end(self, body: Body) -> None:
-        """Wait until one that has not begun has ended."""
+        """Wait for the end of a body that has not begun."""
         await body.ended.wait()
 
     async def drop(self, body: Body) -> None:
-        """It has not begun."""
+        """Forget a body that has not begun."""
         if body.status is not None:
             self._client_of(body).forget(body.job)
         self._forget(body)
         self._arrivals.tell()
         self._stand_ins.leave(body)
 
-    # -- its state -------------------------------------------------------------------------------
+    # -- a body's state --------------------------------------------------------------------------
 
     def _take_status(self, body: Body, status: int) -> None:
         if not os.WIFSTOPPED(status) and not os.WIFCONTINUED(status):
@@ -398,13 +398,13 @@ class Bodies:
                 return
             body.status = status
             body.ended.set()
-            # What a launcher has started it tells the next daemon as well.
+            # A launcher repeats the statuses of its own children to the next ssid.
             if body.pid and self._client_of(body).job_of(body.job) is None:
                 self.save(body)
         body.states.put_nowait(status)
 
     async def _watch(self, body: Body) -> None:
-        """Wait for the end of one that is no child of a launcher's."""
+        """Wait for the end of a body that is no launcher's child."""
         self._take_status(body, await ends.wait_status(body.pid))
 
     def _start_reporter(self, body: Body) -> None:
@@ -412,7 +412,7 @@ class Bodies:
             body.reporter = self._tasks.spawn(self._report_states(body))
 
     async def _report_states(self, body: Body) -> None:
-        """Tell the ghost how the body fares, until it has ended."""
+        """Report the body's state changes to the ghost, until the body has ended."""
         while True:
             status = await body.states.get()
             if body.life is Life.ARRIVES:
@@ -439,7 +439,7 @@ class Bodies:
         await self._finish(body)
 
     async def _wait_closed(self, body: Body) -> None:
-        """Wait a moment for what has been closed with its end: one message tells the ghost all."""
+        """Wait briefly for an ended body's closes, so that one message tells the ghost of all."""
         if not body.is_used:
             return
         with contextlib.suppress(TimeoutError):
@@ -447,11 +447,11 @@ class Bodies:
                 await self._closed.wait_for(lambda: not body.is_used)
 
     def _take_leave(self, body: Body) -> None:
-        """What has been left here of a body that has moved has ended."""
+        """Clean up after the end of the process that a moved body left here."""
         self._client_of(body).forget(body.job)
         self._stand_ins.leave(body)
         body.life, body.kept = Life.OVER, False
-        # Others here may use its descriptors.
+        # Other processes here may use the ghost's descriptors.
         if body.is_used:
             self.save(body)
         else:
@@ -459,7 +459,7 @@ class Bodies:
         body.gone.set()
 
     async def _finish(self, body: Body) -> None:
-        """Forget a body that has ended once nobody uses its descriptors."""
+        """Forget a body that has ended once no process uses its ghost's descriptors."""
         if body.life not in {Life.OVER, Life.LINK} or body.is_used or body.id not in self._by_id:
             return
         self._forget(body)
@@ -468,11 +468,11 @@ class Bodies:
                 await self._asking.ask(body.home, "ghost-end", {"id": body.id})
 
     def _fail(self, body: Body) -> None:
-        """What others here still use of its descriptors leads nowhere: no ghost is left."""
+        """Disconnect the handles that processes here still use: no ghost is left."""
         body.home = 0
         self._lead(body)
 
-    # -- what its ghost says ---------------------------------------------------------------------
+    # -- requests from the ghost's node ----------------------------------------------------------
 
     def _body_of(self, call: Call) -> Body | None:
         body = self._by_id.get(wire.get_text(call.body, "id"))
@@ -497,10 +497,10 @@ class Bodies:
         return {}
 
     def _list_targets(self, body: Body, *, from_terminal: bool) -> list[int]:
-        """Return who gets a signal of the ghost's.
+        """Return the PIDs to which ssid delivers a signal that the ghost received.
 
-        One from the terminal is for a whole group, of which the ghost's node knows the ghosts: the
-        others here get it by one of these.
+        A terminal's signal is for a whole group, but the ghost's node knows only the ghosts. The
+        group's other members here receive the signal together with one of the bodies.
         """
         if not from_terminal:
             return [body.pid]
@@ -520,7 +520,7 @@ class Bodies:
         return {}
 
     async def _orphan(self, body: Body) -> None:
-        """Its parent has ended: so ends the stand-in, with all that this means to the kernel."""
+        """End the stand-in of a parent that has ended, so that the kernel orphans the body."""
         parent, body.parent = body.parent, 0
         for other in self.all:
             if other.parent == parent:
@@ -593,7 +593,7 @@ class Bodies:
         return body, handle & ((1 << FD_BITS) - 1)
 
     def place_of(self, handle: int) -> tuple[int, int]:
-        """Return what porters call the ghost's node and its descriptor; raises OSError."""
+        """Return the porters' numbers for the ghost's node and descriptor; raises OSError."""
         body, fd = self.of(handle)
         return self._porter.owner(body.home), end_of(body.id, fd)
 
@@ -612,7 +612,7 @@ class Bodies:
         return None
 
     def count(self, handle: int) -> None:
-        """Take it that a descriptor of this handle has been opened."""
+        """Record that a descriptor of this handle has been opened."""
         body, fd = self._by_serial.get(handle >> FD_BITS), handle & FD_MASK
         if body is None:
             raise OSError(errno.EIO, "its process has ended")
@@ -626,7 +626,7 @@ class Bodies:
         self.save(body)
 
     def release(self, handle: int) -> None:
-        """Take it that one descriptor of this handle is closed."""
+        """Record that one descriptor of this handle is closed."""
         body = self._by_serial.get(handle >> FD_BITS)
         fd = handle & ((1 << FD_BITS) - 1)
         if body is None or fd not in body.handles:
@@ -634,7 +634,7 @@ class Bodies:
         body.handles[fd] -= 1
         if not body.handles[fd]:
             if self._is_known(body):
-                # At once: the kernel tells of it once.
+                # Save now: the kernel reports a close only once.
                 self.save(body)
             self._closed.tell()
             closed = [fd, *body.twins.get(fd, [])]
@@ -645,7 +645,7 @@ class Bodies:
                 body.closing += closed
 
     def _is_known(self, body: Body) -> bool:
-        """Tell whether it was started, and its ghost has not heard yet that nothing is used."""
+        """Tell whether the body was started, and its ghost still counts descriptors as used."""
         return (body.pid != 0 or body.life is Life.LINK) and self._by_id.get(body.id) is body
 
     async def _close(self, body: Body, fds: Sequence[int]) -> None:
@@ -662,7 +662,7 @@ class Bodies:
         await self._finish(body)
 
     async def _ends(self, body: Body) -> bool:
-        """Wait a moment; tell whether its ghost hears of what is closed with its end."""
+        """Wait briefly; tell whether the report of the body's end covers the closes."""
         if body.life in {Life.HERE, Life.ARRIVES}:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSES_S):

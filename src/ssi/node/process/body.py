@@ -11,49 +11,49 @@ from ssi.common.wire import Message
 
 
 class Life(enum.StrEnum):
-    """How far one has come."""
+    """The stage of a body's life cycle."""
 
     HERE = "here"
-    """It runs, is about to be started, or has ended and its ghost has not heard so."""
+    """The body runs, is about to start, or has ended and its ghost does not know yet."""
     ARRIVES = "arrives"
-    """It comes from another node, and does not run yet."""
+    """The body is arriving from another node, and does not run yet."""
     LEFT = "left"
-    """It runs on another node by now, and what is left of it here is about to be killed."""
+    """The body runs on another node now, and the process left here is about to be killed."""
     REMNANT = "remnant"
-    """What is left of it here stays as long as its children are here."""
+    """The process left here stays as long as its children are here."""
     OVER = "over"
-    """Its ghost has heard how it ended; others here may still use the ghost's descriptors."""
+    """The ghost has received the status; processes here may still use the ghost's descriptors."""
     LINK = "link"
-    """None at all: descriptors of a remnant on its node lead here."""
+    """No body: the record links descriptors here to a remnant on another node."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Body:
-    """One of them."""
+    """ssid's record of one body."""
 
     id: str
     home: int
     """The ghost's node."""
     serial: int
-    """Which of this node's bodies: with a descriptor's number it makes the handle."""
+    """The body's number on this node. A handle is this number and a descriptor's number."""
     life: Life = Life.HERE
     pid: int = 0
-    """0 until it is started."""
+    """0 until the body is started."""
     begun: int = 0
     parent: int = 0
     tty: int = 0
-    """The device number of its terminal, on the ghost's node."""
+    """The device number of the body's terminal, on the ghost's node."""
     pinned: bool = False
     devices: int = 0
-    """The node whose /dev it has."""
+    """The node whose /dev the body has."""
     foreground: int = 0
     """The group here that has the terminal; 0 if the body has not given it away."""
     status: int | None = None
-    """How it ended, as waitpid has it."""
+    """The body's final wait status."""
     job: str = ""
-    """What its parent's launcher calls it; empty for one that became it in its place."""
+    """The body's key in its parent launcher; empty if the body replaced an existing process."""
     kept: bool = False
-    """The ghost has left somebody at home for those who still use its descriptors."""
+    """The ghost has left a fork at home for the processes that still use its descriptors."""
     handles: dict[int, int] = dataclasses.field(default_factory=dict)
     """How often each of the ghost's descriptors is open here."""
     twins: dict[int, list[int]] = dataclasses.field(default_factory=dict)
@@ -61,31 +61,31 @@ class Body:
     closing: list[int] | None = None
     """Descriptors that have been closed, and of which the ghost is about to hear."""
     ended: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
-    """Its status is known."""
+    """Set once the body's status is known."""
     reporter: asyncio.Task[None] | None = None
-    """Tells the ghost how it fares."""
+    """The task that reports the body's state changes to the ghost."""
     gone: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
     """Nothing is left here of a body that has moved, or has ended."""
     states: asyncio.Queue[int] = dataclasses.field(default_factory=asyncio.Queue)
 
     @property
     def runs(self) -> bool:
-        """Whether it runs here."""
+        """Whether the body runs here."""
         return self.life is Life.HERE and self.pid != 0 and self.status is None
 
     @property
     def is_used(self) -> bool:
-        """Whether somebody here has one of the ghost's descriptors open."""
+        """Whether a process here has one of the ghost's descriptors open."""
         return any(self.handles.values())
 
     def dump(self) -> Message:
-        """Return what the next daemon must know."""
+        """Return the state that the next ssid needs."""
         fields = {name: getattr(self, name) for name in _SAVED}
         return {**fields, "handles": [*self.handles.items()], "twins": [*self.twins.items()]}
 
     @classmethod
     def load(cls, saved: Message) -> Body:
-        """Read it; raises ValueError, KeyError, TypeError."""
+        """Read a saved body; raises ValueError, KeyError, TypeError."""
         fields = {name: saved[name] for name in _SAVED}
         handles, twins = dict(saved["handles"]), dict(saved["twins"])
         return cls(**{**fields, "life": Life(saved["life"])}, handles=handles, twins=twins)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who makes a system call: what the kernel would go by."""
+"""The caller of a system call: the credentials that the kernel would check."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Uid = Annotated[int, range(MAX_UID + 1)]
 MAX_GROUPS = 65536
 MAX_ADDRESS = 2**62
 MAX_PACKED = 4096
-"""Groups."""
+"""The most groups in a packed caller."""
 
 _LIMIT_NAME = 26
 """Characters of a line of /proc/PID/limits."""
@@ -40,16 +40,16 @@ def _hold_nobody() -> bool:
 judged: contextvars.ContextVar[tuple[int, Callable[[], bool]]] = contextvars.ContextVar(
     "judged", default=(0, _hold_nobody)
 )
-"""The thread whose system call is being judged, and what tells whether it still waits for that.
+"""The thread whose system call ssid judges, and a function that tells whether the thread waits.
 
-If it was killed, its number may be another's by now, whose rights and memory are not meant: so each
-read of it asks when the file is open (seccomp_unotify(2)).
+A killed thread's ID may pass to a thread with other rights and memory. So each read from the
+thread calls the function after opening the file (seccomp_unotify(2)).
 """
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Caller:
-    """Real, effective and saved IDs, and the process that the receiver of a signal is told."""
+    """Real, effective and saved IDs, and the PID that a signal's receiver sees as the sender."""
 
     pid: Pid
     uids: tuple[Uid, Uid, Uid]
@@ -57,30 +57,30 @@ class Caller:
     groups: tuple[Uid, ...]
 
     def dump(self) -> Message:
-        """Return it as a message."""
+        """Return the caller as a message."""
         return dataclasses.asdict(self)
 
     @classmethod
     def load(cls, message: Mapping[str, object]) -> Caller:
-        """Read it from a message, or raise ProtocolError."""
+        """Read a caller from a message, or raise ProtocolError."""
         return wire.load(cls, message)
 
     def pack(self) -> bytes:
-        """Return it as porters have it (struct frame_caller of native/porter/frame.h)."""
+        """Return the caller as struct frame_caller of native/porter/frame.h."""
         groups = self.groups[:MAX_PACKED]
         head = _PACKED.pack(self.pid, self.uids[1], self.gids[1], len(groups))
         return head + struct.pack(f"={len(groups)}I", *groups)
 
 
 def read_caller(thread: int) -> Caller:
-    """Return who `thread` of this node is; raises ProcessLookupError when it is gone."""
+    """Return a local thread's credentials; raises ProcessLookupError if the thread is gone."""
     status = read_status(thread)
     _check_waits(thread)
     return parse_caller(status)
 
 
 def parse_caller(fields: Mapping[str, list[str]]) -> Caller:
-    """Return who a thread is whose /proc/PID/status has these fields."""
+    """Return the credentials in these fields of /proc/PID/status."""
     uids, gids = ([int(word) for word in fields[key][:3]] for key in ("Uid", "Gid"))
     return Caller(
         int(fields["Tgid"][0]), (uids[0], uids[1], uids[2]), (gids[0], gids[1], gids[2]),
@@ -90,7 +90,7 @@ def parse_caller(fields: Mapping[str, list[str]]) -> Caller:
 
 def read_limits(pid: int) -> list[int]:
     """Return the soft and the hard limit of each resource by its number; raises OSError."""
-    # Behind the names, which have blanks: asking for each takes four times as long.
+    # Skip the names, which contain blanks. A system call for each limit takes four times as long.
     lines = read_record(f"/proc/{pid}/limits").splitlines()[1:]
     words = [word for line in lines for word in line[_LIMIT_NAME:].split()[:2]]
     return [resource.RLIM_INFINITY if word == "unlimited" else int(word) for word in words]

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A process's open descriptors: what they are here, and how another node has the same.
+"""A process's open descriptors: their description here, and their counterparts on another node.
 
 The other node opens folders and files of the root anew, and shares the positions of the files with
-this node. All else stays here: over there it is a descriptor of the remote device, and the ghost
-does what is done to it.
+this node. All other descriptors stay here: the body gets a descriptor of the remote device, whose
+operations go to the ghost's descriptor.
 """
 
 from __future__ import annotations
@@ -45,22 +45,22 @@ _NAMES = {3: "null", 5: "zero", 7: "full", 8: "random", 9: "urandom"}
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Descriptor:
-    """One of a process."""
+    """A descriptor of a process."""
 
     fd: Annotated[int, range(MAX_FD)]
     flags: Annotated[int, range(2**31)]
     path: str = ""
-    """Within the root; empty for one that stays with the ghost."""
+    """The path within the root; empty for a descriptor that stays with the ghost."""
     inode: Natural = 0
     position: Annotated[int, range(positions.MOST)] = 0
-    """The number of the position that it shares; 0 for none, as of a folder."""
+    """The number of the shared position; 0 for none, as for a folder."""
     same_as: Annotated[int, range(-1, MAX_FD)] = -1
-    """The descriptor before it of which it is a duplicate."""
+    """The earlier descriptor that this descriptor duplicates."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Open:
-    """A descriptor of a process, as far as its file need not be asked."""
+    """The facts about a descriptor that need no access to its file."""
 
     fd: int
     flags: int
@@ -72,7 +72,7 @@ def list_kept(pid: int) -> list[Open]:
     """Return the descriptors of `pid` that an exec leaves open; raises OSError."""
     found = []
     for fd in sorted(int(name) for name in os.listdir(f"/proc/{pid}/fd")):
-        with contextlib.suppress(OSError):  # it has just been closed
+        with contextlib.suppress(OSError):  # the descriptor has just been closed
             one = _read_open(pid, fd)
             if not one.flags & os.O_CLOEXEC:
                 found.append(one)
@@ -90,10 +90,10 @@ class Calm:
 
     def __init__(self) -> None:
         self._held: dict[str, int] = {}
-        """What is open keeps a mount its number."""
+        """An open descriptor for each mount, so that the mount keeps its number."""
 
     def learn(self, launcher: int) -> None:
-        """Find those of pipes, sockets, and the userland's devices and terminals."""
+        """Find the mounts of pipes, sockets, and the userland's devices and terminals."""
         if self._held:
             return
         _device_of(SYSROOT)
@@ -105,12 +105,12 @@ class Calm:
         self._held = {_read_open("self", fd).mount: fd for fd in opened}
 
     def has_all(self, opened: Iterable[Open]) -> bool:
-        """Tell whether all of these are there."""
+        """Tell whether all these descriptors are on calm mounts."""
         return all(one.mount in self._held for one in opened)
 
 
 def describe(pid: int, opened: Iterable[Open]) -> list[Descriptor]:
-    """Return what other nodes are to know of these descriptors of `pid`."""
+    """Describe these descriptors of `pid` for other nodes."""
     found: list[Descriptor] = []
     inodes: dict[int, str] = {}
     for each in opened:
@@ -118,7 +118,7 @@ def describe(pid: int, opened: Iterable[Open]) -> list[Descriptor]:
         try:
             one = describe_one(pid, fd, each.flags)
         except OSError:
-            continue  # it has just been closed
+            continue  # the descriptor has just been closed
         for before in found:
             may_be = before.same_as < 0 and inodes[before.fd] == inodes[fd]
             if may_be and is_same(pid, before.fd, pid, fd):
@@ -174,16 +174,16 @@ def is_same(pid: int, fd: int, other: int, theirs: int) -> bool:
 
 
 def compare(pid: int, other: int, kind: int, first: int = 0, second: int | bytes = 0) -> int:
-    """Return what kcmp(2) says: 0 if both have the same, -1 if that cannot be told."""
+    """Return the result of kcmp(2): 0 if both share the resource, -1 if the call fails."""
     with contextlib.suppress(OSError):
         return syscall(_KCMP, pid, other, kind, first, second)
     return -1
 
 
 def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, int]]]:
-    """Return who else has open what descriptors of `pid` are of: processes and their descriptors.
+    """Return the other processes, with their descriptors, that have the files of `fds` open.
 
-    All with a PID of some node, and this daemon, which has ends of its commands' pipes.
+    The search covers all PIDs of a node's range, and ssid, which has ends of its commands' pipes.
     """
     wanted: dict[str, list[int]] = {}
     for fd in fds:
@@ -200,7 +200,7 @@ def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, in
 
 
 def list_open(pid: int) -> list[tuple[int, str]]:
-    """Return the descriptors of a process, each with what /proc calls its file."""
+    """Return the descriptors of a process, each with its file's name in /proc."""
     found = []
     with contextlib.suppress(OSError):
         for name in os.listdir(f"/proc/{pid}/fd"):
@@ -210,9 +210,9 @@ def list_open(pid: int) -> list[tuple[int, str]]:
 
 
 def open_on_root(one: Descriptor, sees: int) -> int:
-    """Open a file of the root or the memory as a process elsewhere has it; raises OSError.
+    """Open a foreign process's file of the root, or memory device, here; raises OSError.
 
-    By the mounts that process `sees` sees.
+    The open uses the mounts of process `sees`.
     """
     path = f"/proc/{sees}/root/{one.path}"
     fd = os.open(path, one.flags | os.O_CLOEXEC | os.O_NOCTTY)

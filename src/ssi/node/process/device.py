@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""/dev/ssi: the remote device. A descriptor of it stands for one of a ghost on another node.
+"""/dev/ssi: the remote device, whose descriptors stand for a ghost's descriptors on another node.
 
 The raw protocol of CUSE, a character device in user space: linux/fuse.h. The porter takes the
-kernel's requests, and passes on those that this daemon decides. Each is served by a task of its
-own, so that one that waits keeps none. The porter tells the next daemon of those that have no
-answer.
+kernel's requests, and passes on the requests that ssid decides. Each request has its own task, so
+a waiting request blocks no other. The porter repeats unanswered requests to the next ssid.
 """
 
 from __future__ import annotations
@@ -51,26 +50,26 @@ ROOT_TYPE = "gfs2"
 MADE_S = 60.0
 
 POLLED = Path("/run/ssi/polled")
-"""A file for each descriptor that somebody waits for: by what the kernel calls it."""
+"""A file for each descriptor that a process polls, named by the kernel's poll handle."""
 
 PIDFD_GETFD = 438  # x86-64
 
 SERVES = f"DEVNAME={NAME}\0FIFOS={ROOT_TYPE}\0FOREIGN=1\0QUEUES=1\0".encode()
-"""What the kernel is told of the device."""
+"""The device's description for the kernel."""
 
 
 WHOSE = 0x80085301
-"""An ioctl of our own, answered to this daemon alone: which handle is it?"""
+"""A private ioctl, for ssid alone, that returns a descriptor's handle."""
 
 HERE = -1
 """In the place of a handle: the kernel's own pipe is to be opened."""
 
 ERESTARTSYS = 512
-"""What a driver says whose read was interrupted. The kernel makes EINTR of it, or begins anew."""
+"""A driver's error for an interrupted read. The kernel returns EINTR, or restarts the call."""
 
 
 class _Do(enum.IntEnum):
-    """What is done to a descriptor."""
+    """An operation on a descriptor."""
 
     RENAME = 12
     UNLINK = 10
@@ -90,7 +89,8 @@ class _Do(enum.IntEnum):
 
 
 NAMES = {_Do.RENAME, _Do.UNLINK, _Do.RMDIR, _Do.TMPFILE, _Do.SYNCFS}
-"""Of message queues (image/kernel/patches/mqueue-elsewhere.patch); the last is of an inode."""
+"""Operations on names of message queues; SYNCFS names an inode instead
+(image/kernel/patches/mqueue-elsewhere.patch)."""
 
 NOTIFY_POLL = 1
 RESENT = 1 << 63
@@ -113,7 +113,7 @@ _RELEASE = struct.Struct("=QIIQ")
 _IO = struct.Struct("=QQIIQII")
 _IOCTL = struct.Struct("=QIIQII")
 _WORDS = struct.Struct("=qII")
-"""Of a message queue: until when, and a priority."""
+"""The deadline and the priority of a call on a message queue."""
 
 _CONTROLLED = struct.Struct("=iIII")
 _PLACE = struct.Struct("=QQ")
@@ -125,7 +125,7 @@ _ACCESS = struct.Struct("=II")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Result:
-    """Of a request: a number, negative for an error, and data."""
+    """A request's result: a number, negative for an error, and data."""
 
     value: int
     data: bytes = b""
@@ -136,20 +136,20 @@ class Wanted:
     """A request for a descriptor."""
 
     number: int
-    """The same when it is repeated."""
+    """The request's number; a repeated request keeps its number."""
     handle: int
     thread: int
-    """Who does it."""
+    """The calling thread."""
     nonblock: bool
     about: int = 0
 
 
 Reopen = Callable[[int], Awaitable[int | None]]
-"""Given a thread that opens the device by name, returns the handle for it; None if it may not."""
+"""Returns the handle for a thread that opens the device by name; None refuses the open."""
 
 
 class Owner(Protocol):
-    """Who knows what the handles of a kind are of."""
+    """The component that serves the handles of one kind."""
 
     async def read(self, wanted: Wanted, size: int) -> Result:
         """Read."""
@@ -166,101 +166,101 @@ class Owner(Protocol):
         """Return which events there are; `notify` is to be called when there are some."""
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that is under way end soon."""
+        """Interrupt a pending request."""
 
     def release(self, handle: int) -> None:
-        """Take it that one descriptor of this handle is closed."""
+        """Record that one descriptor of this handle is closed."""
 
 
 class FifoOwner(Protocol):
-    """Who is asked when a FIFO of the root is opened (image/kernel/patches/cuse-fifos.patch)."""
+    """The component that opens FIFOs of the root (image/kernel/patches/cuse-fifos.patch)."""
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that opens one end soon."""
+        """Interrupt a pending open of a FIFO."""
 
     async def open(self, number: int, name: str, flags: int) -> int:
         """Return a handle, or HERE; raises OSError."""
 
     async def close(self, handle: int) -> None:
-        """Close it; the last descriptor is closed."""
+        """Close the handle after the close of its last descriptor."""
 
     def end_pipe(self, number: int, name: str, opens: int) -> None:
-        """Take it that a pipe of the kernel is gone which so many opens were for."""
+        """Record that the kernel has freed a pipe that served `opens` opens."""
 
 
 class DeviceOwner(Protocol):
-    """Who opens devices of other nodes (image/kernel/patches/fuse-foreign.patch)."""
+    """The component that opens foreign devices (image/kernel/patches/fuse-foreign.patch)."""
 
     async def open(self, wanted: Wanted, place: int, flags: int) -> tuple[int, bool]:
-        """Return a handle, and whether it has no offsets; raises OSError."""
+        """Return a handle, and whether the device has no offsets; raises OSError."""
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that opens one end soon."""
+        """Interrupt a pending open of a device."""
 
     async def close(self, handle: int) -> None:
-        """Close it; the last descriptor is closed."""
+        """Close the handle after the close of its last descriptor."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class QueueAnswer:
-    """To who opens a message queue: a handle and what there is to say of it, or HERE."""
+    """The answer to an open of a message queue: a handle and the queue's details, or HERE."""
 
     handle: int
     about: bytes = bytes(16)
 
 
 class QueueOwner(Protocol):
-    """Who is asked for message queues that this kernel does not have."""
+    """The component that serves message queues that this kernel does not have."""
 
     async def open(self, wanted: Wanted, name: bytes, flags: int) -> QueueAnswer:
-        """Open one; raises OSError."""
+        """Open a queue; raises OSError."""
 
     async def end_making(self, name: bytes) -> None:
-        """Take it that one that was to be made here has been, or not."""
+        """Record that the creation of a queue here has succeeded or failed."""
 
     async def end_name(self, name: bytes) -> None:
-        """Take it that one of this kernel has been removed."""
+        """Record that a queue of this kernel has been removed."""
 
     async def tell_change(self, inode: int) -> None:
-        """Return when other nodes know what one of this kernel's is now."""
+        """Return when other nodes know the current state of a queue of this kernel."""
 
     async def unlink(self, wanted: Wanted, name: bytes) -> None:
-        """Remove another node's; raises OSError."""
+        """Remove another node's queue; raises OSError."""
 
     async def notify(self, wanted: Wanted, event: bytes | None) -> int:
         """Have the caller notified of the next message, or (None) no longer; return the result."""
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that is under way end soon."""
+        """Interrupt a pending request."""
 
     async def close(self, handle: int) -> None:
-        """Close it; the last descriptor is closed."""
+        """Close the handle after the close of its last descriptor."""
 
     async def settle(self, number: int) -> None:
-        """Take it that the kernel has the answer to a request."""
+        """Record that the kernel has the answer to a request."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Sought:
-    """A Unix socket that somebody looks for, and that this kernel does not have."""
+    """A Unix socket that a process looks for, and that this kernel does not have."""
 
     number: int
-    """The request's."""
+    """The request's number."""
     thread: int
-    """Who looks for it."""
+    """The calling thread."""
     inode: int
     file: bytes
-    """Its handle, as the kernel has it."""
+    """The kernel's file handle of the socket's file."""
     kind: int
     """SOCK_STREAM and so on."""
     nonblock: bool
     own: SocketName
-    """Of the socket from which it is looked for."""
+    """The name of the caller's own socket."""
 
 
 FindSocket = Callable[[Sought], Awaitable[int]]
-"""Returns the number of a socket of this node that stands for it; raises OSError. It is cancelled
-if who looks for it is interrupted. image/kernel/patches/unix-elsewhere.patch"""
+"""Returns the number of a local socket that stands for the sought socket; raises OSError. ssid
+cancels the search if the caller is interrupted. image/kernel/patches/unix-elsewhere.patch"""
 
 
 def get_descriptor(process: int, fd: int) -> int:
@@ -270,7 +270,7 @@ def get_descriptor(process: int, fd: int) -> int:
 
 @contextlib.contextmanager
 def duplicated(pid: int, fd: int) -> Iterator[int]:
-    """Give a duplicate of a descriptor of process `pid`, as long as this lasts; raises OSError."""
+    """Yield a duplicate of a descriptor of process `pid`; raises OSError."""
     process = os.pidfd_open(pid)
     try:
         mine = get_descriptor(process, fd)
@@ -297,7 +297,7 @@ class Device:
         self.owners: dict[Kind, Owner] = {}
         self._openers: dict[Kind, Owner | FifoOwner | DeviceOwner | QueueOwner] = {}
         self.on_answered: list[Callable[[int], Awaitable[None]]] = []
-        """Who is told that the kernel has the answer to a request: it is not repeated any more."""
+        """Callbacks for when the kernel has a request's answer, and will not repeat the request."""
         self._reopen: Reopen | None = None
         self._fifos: FifoOwner | None = None
         self._foreign: DeviceOwner | None = None
@@ -305,14 +305,14 @@ class Device:
         self._queues: QueueOwner | None = None
         self._is_run_elsewhere: IsRunElsewhere | None = None
         self._about: dict[int, int] = {}
-        """What the porter says of requests."""
+        """The porter's flags for each request."""
         self._finding: dict[int, asyncio.Future[int]] = {}
         self._fd = -1
         self._opening: dict[int, int] = {}
-        """The handle that each thread of ours is opening the device for."""
+        """The handle for which each thread of ssid is opening the device."""
         self._under_way: dict[int, Wanted] = {}
         self._polled: dict[int, set[int]] = {}
-        """Whom the kernel would tell of events, by handle."""
+        """The kernel's poll handles that wait for events, by handle."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._early: collections.deque[tuple[bytes, int]] = collections.deque()
         """Requests that the daemon before this one has left."""
@@ -320,7 +320,7 @@ class Device:
         """All owners are known, and no request waits in `_early`."""
 
     async def start(self, launcher: Launcher, reopen: Reopen) -> None:
-        """Make it, or take it over from the daemon before this one; all owners are known."""
+        """Create the device, or take over the previous ssid's; all owners must be registered."""
         self._reopen = reopen
         fd = launcher.kept.pop(KEY, None)
         if fd is None:
@@ -329,14 +329,14 @@ class Device:
         self._fd = fd
         while self._early:
             self._take(*self._early.popleft())
-            # Its task begins before an interrupt of it is heard.
+            # The request's task must start before ssid takes the request's interrupt.
             await asyncio.sleep(0)
         self._is_ready = True
         self.porter.give_channel(fd)
         if not await wait_until(Path(PATH).exists, within_s=MADE_S):
             raise SsiError(f"there is no {PATH}")
         self._wake_all()
-        # Who may use it is decided when it is opened.
+        # ssid checks permission at each open.
         Path(PATH).chmod(0o666)
 
     def serve_fifos(self, owner: FifoOwner) -> None:
@@ -344,7 +344,7 @@ class Device:
         self._fifos = self._openers[Kind.FIFO] = owner
 
     def serve_foreign(self, owner: DeviceOwner) -> None:
-        """Have `owner` do what is done to the devices of other nodes."""
+        """Have `owner` serve the devices of other nodes."""
         self._foreign = self._openers[Kind.DEVICE] = owner
 
     def serve_queues(self, owner: QueueOwner) -> None:
@@ -361,7 +361,7 @@ class Device:
         self._is_run_elsewhere = is_run_elsewhere
 
     def _wake_all(self) -> None:
-        """Have asked again who waited for events that the daemon before this one watched for."""
+        """Wake the processes whose events the previous ssid watched for, so they poll again."""
         POLLED.mkdir(mode=0o700, exist_ok=True)
         for path in POLLED.iterdir():
             path.unlink()
@@ -372,10 +372,10 @@ class Device:
         return await asyncio.to_thread(self.open_here, handle, flags)
 
     def open_here(self, handle: int, flags: int) -> int:
-        """Do so in a thread that is not the event loop's: that one answers the kernel."""
+        """Open the device; do not call from the event loop's thread, which answers the kernel."""
         thread = threading.current_thread().native_id
         assert thread
-        # By the thread the request is known as ours.
+        # ssid recognises its own request by the thread.
         self._opening[thread] = handle
         try:
             return os.open(PATH, flags | os.O_CLOEXEC | os.O_NOCTTY)
@@ -415,7 +415,7 @@ class Device:
             task.add_done_callback(self._tasks.discard)
 
     def _lose_porter(self) -> None:
-        """The kernel repeats to the next one what had no answer."""
+        """Drop the pending requests: the kernel repeats them to the next porter."""
         self._early.clear()
         for task in self._tasks:
             task.cancel()
@@ -463,7 +463,7 @@ class Device:
         finally:
             self._under_way.pop(unique, None)
             self._about.pop(unique, None)
-        # Who reads or writes for a signal's sake begins again, or hears EINTR from his kernel.
+        # The kernel restarts a read or write that a signal interrupted, or returns EINTR.
         if value == -errno.EINTR:
             value = -ERESTARTSYS
         self._answer(unique, b"" if value < 0 else data, max(0, -value))
@@ -670,7 +670,7 @@ class Device:
         return 0, _CONTROLLED.pack(0, 0, 0, 0) + _HANDLE.pack(handle)
 
     def _notify(self, kernel_handle: int) -> None:
-        """Tell the kernel that there are events: it asks which."""
+        """Announce events to the kernel, which then polls for them."""
         with contextlib.suppress(OSError):
             os.write(
                 self._fd,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How processes end that are not ours to wait for."""
+"""The exit statuses of processes that are not ssid's children."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def wait_status(pid: int) -> int:
 
 
 async def wait_reaped(pid: int) -> None:
-    """Wait until a process has ended, and its parent has heard of it."""
+    """Wait until a process has ended and has been reaped."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -61,7 +61,7 @@ async def _wait_for(fd: int, events: int) -> None:
 
 
 def read_zombie(pid: int) -> int | None:
-    """Return the status of a process that has ended unheard by its parent; None for others."""
+    """Return the wait status of a zombie; None for other processes."""
     with contextlib.suppress(OSError, IndexError):
         fields = read_stat(pid)
         if fields[_STAT_STATE] == "Z":
@@ -70,7 +70,7 @@ def read_zombie(pid: int) -> int | None:
 
 
 def _read_info(fd: int) -> int:
-    """Return the status of one of which its parent has heard; Linux 6.15 has it, others say 0."""
+    """Return the wait status of a reaped process; 0 on a kernel older than Linux 6.15."""
     with contextlib.suppress(OSError):
         info = _INFO.pack(_MASK_EXIT, 0)
         mask, status = _INFO.unpack(fcntl.ioctl(fd, _GET_INFO, info))

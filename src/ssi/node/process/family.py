@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Parents and children on different nodes, when a parent has moved.
 
-Its children stay where they are, below what it leaves there: its ghost, and on other nodes than its
-home a remnant, which is a ghost as well. That one tells how its children fare. Where the parent
-is, a placeholder stands for each child that is not there: a child of the parent that stops, goes on
-and ends as the real one does. So to wait for a child, to get its SIGCHLD, and to be its parent are
-the kernel's affair on both nodes.
+The children stay where they are, below the process that the parent leaves there: a ghost at home,
+a remnant (also a ghost) on other nodes. That ghost reports the children's state changes. On the
+parent's node, a placeholder stands for each absent child. The placeholder is a child of the parent,
+and stops, continues and ends as the real child does. So the kernels of both nodes handle wait(),
+SIGCHLD and parenthood themselves.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from ssi.node.tasks import Tasks
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Child:
-    """One of a process's, as its placeholder is to be."""
+    """A child of a process, with the attributes that its placeholder needs."""
 
     pid: Pid
     group: Pid
@@ -48,11 +48,11 @@ class Child:
     uid: Uid
     gid: Uid
     node: Natural
-    """Where it is below what its parent has left."""
+    """The node on which the child is below its parent's ghost or remnant."""
 
 
 class Family:
-    """The ties of processes of this node to some of others."""
+    """The ties between processes of this node and their relatives on other nodes."""
 
     def __init__(self, asking: Asking, places: Places, ics: Ics) -> None:
         self.asking = asking
@@ -60,7 +60,7 @@ class Family:
         self._ghosts = places.ghosts
         self._ghosts.kin = self
         self._settled: dict[int, asyncio.Event] = {}
-        """By parents that are arriving: their placeholders stay as they are."""
+        """An event for each arriving parent; its placeholders keep their state until the event."""
         self._tasks = Tasks()
         ics.serve("family-moved", self._answer_moved)
         ics.serve("family-lost", self._answer_lost)
@@ -85,26 +85,26 @@ class Family:
         return sorted(found, key=lambda child: child.group != child.pid)
 
     async def tell_moved(self, parent: int, children: Collection[Child], node: int) -> None:
-        """Have what it has left on other nodes know where it is about to be."""
+        """Tell the parent's ghost and remnants on other nodes the target of its move."""
         words = {"pid": parent, "node": node}
         for other in sorted({child.node for child in children} - {self.places.node}):
             with contextlib.suppress(NodeLost):
                 await self.asking.ask(other, "family-moved", words)
 
     def follow(self, parent: int, children: Collection[Child]) -> None:
-        """It has left something here: tell of those of its children that have ended unseen."""
+        """Report the children of a moved parent that have ended here unseen."""
         if ghost := self._ghosts.find(parent):
             here = [child.pid for child in children if child.node == self.places.node]
             self._tasks.spawn(self._tell_missing(ghost, here))
 
     async def _tell_missing(self, ghost: Ghost, children: Collection[int]) -> None:
-        """Who ignores SIGCHLD has children of which nobody hears that they have ended."""
+        """Report vanished children: a parent that ignores SIGCHLD gets no notice of their end."""
         await ghost.changes.wait_for(lambda: ghost.is_settled)
         for pid in set(children) - set(list_children(ghost.pid)):
             self.hear_child(ghost, pid, 0)
 
     def leave(self, parent: int) -> None:
-        """It has left: its placeholders here are not needed any more."""
+        """Kill the placeholders of a parent that has left."""
         remnant = self._ghosts.find(parent)
         for ghost in self._ghosts.list_placeholders(parent):
             if remnant:
@@ -115,17 +115,17 @@ class Family:
     # -- a parent that comes ---------------------------------------------------------------------
 
     async def expect(self, parent: int, children: Sequence[Child], folder: Path) -> list[Child]:
-        """Have placeholders born with it, as a file for CRIU says; return for whom.
+        """Write the file from which CRIU creates placeholders; return the absent children.
 
-        Raises OSError if the PID of one is that of another process here.
+        Raises OSError if another process here has the PID of such a child.
         """
         away = []
         for child in children:
-            # One that came here before it may be below a stand-in of it already.
+            # A child that arrived earlier may already be below the parent's stand-in.
             if child.node == self.places.node or parent_of(child.pid) == parent:
                 continue
             await self.places.stand_ins.make_room(child.pid)
-            # What stood for it may have been killed just now.
+            # The process that stood for the child may have been killed just now.
             if Path(f"/proc/{child.pid}").exists() and not await wait_freed(child.pid):
                 raise FileExistsError(
                     errno.EEXIST,
@@ -144,13 +144,13 @@ class Family:
         return away
 
     def settle(self, parent: int, *, goes_on: bool) -> None:
-        """It goes on here, or not."""
+        """Finish a parent's arrival; `goes_on` says whether the parent runs here."""
         if settled := self._settled.pop(parent, None):
             settled.set()
         if not goes_on:
             self.leave(parent)
 
-    # -- what it has left ------------------------------------------------------------------------
+    # -- a parent's ghost and remnants -----------------------------------------------------------
 
     async def _answer_moved(self, call: Call) -> Message:
         pid, node = (
@@ -189,29 +189,29 @@ class Family:
                 os.kill(ghost.pid, signal.SIGKILL)
 
     async def _answer_reaped(self, call: Call) -> Message:
-        """The parent has heard of the end of a child that was here."""
+        """Reap a child here whose end the parent has collected."""
         if ghost := self._ghost_of(call):
             await self._reap(ghost, wire.get_int(call.body, "pid", 1, MAX_PID))
         return {}
 
     async def _answer_orphan(self, call: Call) -> Message:
-        """The parent has ended on the asking node, if it is still there."""
+        """Kill the remnant of a parent that has ended, if the parent was on the asking node."""
         ghost = self._ghost_of(call)
         if ghost and ghost.kind == Kind.REMNANT:
-            # Nothing of it can be used any more but by others on that node, and they lose it.
+            # Only processes on that node may still use the remnant's descriptors, and lose them.
             with contextlib.suppress(ProcessLookupError):
                 os.kill(ghost.pid, signal.SIGKILL)
         return {}
 
     def _ghost_of(self, call: Call) -> Ghost | None:
-        """Return what a parent has left here that is on the asking node."""
+        """Return the ghost or remnant here of a parent that is on the asking node."""
         ghost = self._ghosts.find(wire.get_int(call.body, "parent", 1, MAX_PID))
         return ghost if ghost and ghost.node == call.node else None
 
     # -- placeholders ----------------------------------------------------------------------------
 
     async def _answer_state(self, call: Call) -> Message:
-        """Have a placeholder be as the child is."""
+        """Give a placeholder the state of the real child."""
         parent, pid = (wire.get_int(call.body, key, 1, MAX_PID) for key in ("parent", "pid"))
         status = wire.get_int(call.body, "status", 0, CONTINUED)
         if settled := self._settled.get(parent):
@@ -220,7 +220,7 @@ class Family:
         if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.parent == parent:
             await self._ghosts.set_state(ghost, status)
         elif _is_final(status) and self.places.find(parent) == self.places.node:
-            # Its parent has heard of it otherwise, or does not know it.
+            # The parent has learnt of the end in another way, or does not know the child.
             self._tasks.spawn(self._tell_reaped(call.node, parent, pid))
         return {}
 
@@ -229,7 +229,7 @@ class Family:
             await self.asking.ask(node, "child-reaped", {"parent": parent, "pid": pid})
 
     def hear_orphan(self, ghost: Ghost) -> None:
-        """The parent of a placeholder has ended: so does what it has left with the child."""
+        """End the remnant above the real child, as the placeholder's parent has ended."""
         self._tasks.spawn(self._end_orphan(ghost))
 
     async def _end_orphan(self, ghost: Ghost) -> None:
@@ -239,7 +239,7 @@ class Family:
         if self._ghosts.find(ghost.pid) is not ghost:
             return
         if list_children(ghost.pid) or not ghost.users.gone:
-            # It is more than that: what a body that has moved on has left here.
+            # The placeholder is also the remnant of a body that has moved on.
             ghost.kind, ghost.parent, ghost.below = Kind.REMNANT, 0, 0
             self._ghosts.save(ghost)
             return
@@ -259,7 +259,7 @@ class Family:
             self._ghosts.forget(ghost)
 
     async def tell_lost(self, parent: int, node: int) -> None:
-        """Tell the node of a process that nobody tells of its children here any more."""
+        """Tell a parent's node that no remnant reports on the children here any more."""
         with contextlib.suppress(NodeLost):
             await self.asking.ask(node, "family-lost", {"parent": parent})
 

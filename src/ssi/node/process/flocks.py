@@ -36,9 +36,9 @@ def find_held(pid: int, fd: int) -> int:
 
 
 def take_over() -> None:
-    """Lock here what ghosts had locked on a node that is lost, unless others have been quicker."""
+    """Retake the locks of a lost node's ghosts here, unless other processes took them first."""
     for pid in list_userland():
-        with contextlib.suppress(OSError):  # it has ended
+        with contextlib.suppress(OSError):  # the process has ended
             for name in os.listdir(f"/proc/{pid}/fd"):
                 if held := find_held(pid, int(name)):
                     _take(pid, int(name), held)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Calls that name a process of another node: the node where it is answers them."""
+"""Calls that name a process of another node: the process's node answers them."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ PRIO_PROCESS = 0
 
 
 def _is_leader(pid: int) -> int:
-    """Return 0 if it is a process; raises OSError as pidfd_open does if it is another thread."""
+    """Return 0 if `pid` is a process; raise OSError for another thread, as pidfd_open does."""
     if read_caller(pid).pid != pid:
         raise OSError(errno.EINVAL, "a thread is no process")
     return 0
@@ -51,13 +51,13 @@ QUESTIONS: Mapping[str, Callable[[int], int]] = {
     "pgid": os.getpgid,
     "sid": os.getsid,
     "leads": _is_leader,
-    # As the system call has it: 40 (nice -20) to 1 (nice 19).
+    # The system call's scale: 40 (nice -20) to 1 (nice 19).
     "priority": lambda pid: 20 - os.getpriority(os.PRIO_PROCESS, pid),
 }
 
 
 class Foreign:
-    """Judges held calls, and answers those of other nodes."""
+    """Judges held calls, and answers the calls of other nodes."""
 
     def __init__(
         self, cluster: Cluster, asking: Asking, launcher: Launcher, places: Places, ics: Ics
@@ -67,14 +67,14 @@ class Foreign:
         self._launcher = launcher
         self._places = places
         self._sent: dict[str, Message] = {}
-        """What came of signals: none is sent twice."""
+        """The results of sent signals, so that ssid sends no signal twice."""
         self.judges: dict[int, Judge] = {
             KILL: self._kill, TKILL: self._tkill, TGKILL: self._tgkill, SIGQUEUE: self._sigqueue,
             TGSIGQUEUE: self._tgsigqueue, GETPGID: lambda call: self._ask_about(call, 0, "pgid"),
             GETSID: lambda call: self._ask_about(call, 0, "sid"),
             GETPRIORITY: self._getpriority, SETPRIORITY: self._setpriority,
         }  # fmt: skip
-        """What judges a call, by its number."""
+        """The judge for each system call number."""
         ics.serve("signal", self.pass_on(self._answer_signal))
         ics.serve("signal-thread", self.pass_on(self._answer_signal_thread))
         ics.serve("signal-group", self._answer_signal_group)
@@ -83,7 +83,7 @@ class Foreign:
         ics.serve("renice", self.pass_on(self._answer_renice))
 
     async def judge(self, call: HeldCall) -> Verdict:
-        """Return what becomes of `call`."""
+        """Return the verdict on `call`."""
         judge = self.judges.get(call.number)
         if judge is None:
             return GO_ON
@@ -97,13 +97,13 @@ class Foreign:
     async def find(self, pid: int) -> int | None:
         """Return the node on which process `pid` runs; None if there is none.
 
-        One of those that each node has for itself is on this one.
+        A low PID, which each node has for itself, means the process on this node.
         """
         answer = await self.ask_where(pid, "about", {"pid": pid, "what": "pgid"})
         return None if answer["error"] else wire.get_int(answer, "node", 1, MAX_NODE)
 
     async def ask_where(self, pid: int, name: str, body: Mapping[str, object]) -> Message:
-        """Ask the node that knows where `pid` is; all, if that one is dead."""
+        """Ask the node that knows where `pid` is; ask all nodes if that node is dead."""
         if not 0 < pid <= MAX_PID:
             return NOBODY
         node = self._places.find(pid)
@@ -119,7 +119,7 @@ class Foreign:
         return answer
 
     async def _ask(self, pid: int, name: str, body: Mapping[str, object]) -> Verdict:
-        """Return what became of a call that names process `pid`."""
+        """Return the verdict on a call that names process `pid`."""
         return _read(await self.ask_where(pid, name, body))
 
     async def _ask_node(self, node: int, name: str, body: Mapping[str, object]) -> Verdict:
@@ -130,7 +130,7 @@ class Foreign:
             return Verdict(error=errno.ESRCH)
 
     def pass_on(self, answer: Callable[[Call], Awaitable[Message]]) -> Handler:
-        """Return what answers a question about a process, or asks the node where its body is."""
+        """Return a handler that answers a request about a process, or asks the body's node."""
 
         async def pass_on(call: Call) -> Message:
             pid = wire.get_int(call.body, "pid", 1, MAX_PID)
@@ -142,7 +142,7 @@ class Foreign:
                     there = await self._ask_body(node, pid, call)
                 except NodeLost:
                     there = NOBODY
-                # Until its parent has heard of its end it is a zombie, which takes signals.
+                # An ended process is a zombie until reaped, and a zombie accepts signals.
                 gone = there["error"] == errno.ESRCH
                 return TAKEN if gone and call.name == "signal" else there
             if self._places.is_placeholder(pid):
@@ -175,17 +175,17 @@ class Foreign:
         return True
 
     def is_here(self, call: HeldCall, pid: int) -> bool:
-        """Tell whether the kernel's own verdict is right: it is the caller, or runs here.
+        """Tell whether the kernel's own verdict is right: `pid` is the caller, or runs here.
 
-        CRIU means what it restores here, though the process still runs where it comes from.
+        CRIU's calls mean the copy being restored here, though the process is still on the source.
         """
         if self._places.find(pid) == self._places.node:
             return True
-        # Only these have a PID of another node, and are processes of this one.
+        # Only arriving bodies, ghosts and stand-ins are local processes whose PID leads elsewhere.
         arriving = self._places.is_arriving(pid)
         if (arriving or self._places.is_placeholder(pid)) and pid == read_caller(call.thread).pid:
             return True
-        # A daemon that has just come knows nothing of what it restores.
+        # A restarted ssid does not know which process CRIU is restoring.
         return is_restorer(call.thread)
 
     # -- signals ---------------------------------------------------------------------------------
@@ -229,7 +229,7 @@ class Foreign:
     ) -> Verdict:
         """Send a signal to a process, or one of its threads, wherever it is.
 
-        It is only for one that began at `begun` by the clock of the node it comes from, if given.
+        With `begun`, signal only a process that started at that time by its home's clock.
         """
         if pid < 0:
             return Verdict(error=errno.EINVAL if thread else errno.ESRCH)
@@ -254,7 +254,7 @@ class Foreign:
         return self._once(call, lambda: send(sending, session=session))
 
     async def _answer_signal_thread(self, call: Call) -> Message:
-        """Only here is known of which process it is a thread."""
+        """Signal a thread; only this node knows the thread's process."""
         sending = load_sending(call.body)
         session = wire.get_int(call.body, "session", 0, MAX_PID)
 
@@ -265,7 +265,7 @@ class Foreign:
         return self._once(call, to_thread)
 
     def _once(self, call: Call, action: Callable[[], None]) -> Message:
-        """Do it, unless the caller's daemon was killed before it had our answer, and asks again."""
+        """Run `action` once, even if the caller's ssid is restarted and repeats the request."""
         once = wire.get_text(call.body, "once")
         if once not in self._sent:
             self._sent[once] = _render(action)
@@ -274,7 +274,7 @@ class Foreign:
         return self._sent[once]
 
     async def _kill_group(self, call: HeldCall, group: int, number: int) -> Verdict:
-        """Begin where the group does: from there its members are found."""
+        """Signal a group, starting at the group's home, which finds the members."""
         origin = origin_of(group)
         if origin in {0, self._places.node} and not self._places.is_spread(group):
             return GO_ON
@@ -313,7 +313,7 @@ class Foreign:
         )
 
     async def _kill_all(self, call: HeldCall, number: int) -> Verdict:
-        """kill(-1): every process that he may signal, on all nodes, but none of the nodes' own."""
+        """Do kill(-1): signal every permitted process on all nodes, except the nodes' own."""
         if not 0 <= number <= MAX_SIGNAL:
             return Verdict(error=errno.EINVAL)
         state = self._cluster.known
@@ -325,7 +325,7 @@ class Foreign:
         ]
         own = _render(lambda: _send_to(self._list_all(sending.caller.pid), sending, 0))
         errors = {int(own["error"]), *(verdict.error for verdict in verdicts)}
-        # As the kernel has it: that the caller may signal none of them is no error.
+        # As in the kernel, kill(-1) succeeds even if the caller may signal no process.
         return Verdict(error=errno.ESRCH if errors == {errno.ESRCH} else 0)
 
     async def _answer_signal_all(self, call: Call) -> Message:
@@ -385,7 +385,7 @@ class Foreign:
 
 
 def is_restorer(thread: int) -> bool:
-    """Tell whether a thread is CRIU's, and root's as that of a move is."""
+    """Tell whether a thread is CRIU's and runs as root, as CRIU does in a move."""
     try:
         return os.readlink(f"/proc/{thread}/exe").endswith("/criu") and (
             read_caller(thread).uids == (0, 0, 0)
@@ -407,7 +407,7 @@ def is_forged(info: bytes) -> bool:
 
 
 def _render(action: Callable[[], int | None]) -> Message:
-    """Return what `action` returns or raises, as an answer."""
+    """Return the result or error of `action` as an answer."""
     try:
         return {"result": action() or 0, "error": 0}
     except ProcessLookupError:
@@ -417,7 +417,7 @@ def _render(action: Callable[[], int | None]) -> Message:
 
 
 def _send_to(pids: list[int], sending: Sending, session: int) -> None:
-    """Send to all of `pids`; as the kernel: fine if one got it, else the last error."""
+    """Signal all of `pids`; as the kernel does, raise the last error only if every send fails."""
     failed: OSError = ProcessLookupError(errno.ESRCH, "nobody is there")
     sent = False
     for pid in pids:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One ghost: what this daemon knows of it, and the process that it is (native/onnode.c)."""
+"""One ghost: ssid's record, and functions for the ghost's process (native/onnode.c)."""
 
 from __future__ import annotations
 
@@ -31,66 +31,66 @@ INFO_SIZE = 128
 
 
 class Kind(enum.StrEnum):
-    """What one is there for."""
+    """The purpose of a ghost."""
 
     GHOST = "ghost"
-    """On the process's home node: all that it was there."""
+    """At the process's home, the ghost keeps the process's whole place."""
     REMNANT = "remnant"
-    """On another one, which the process has left: the parent of its children there."""
+    """On another node that the process has left, the remnant is the parent of its children."""
     PLACEHOLDER = "placeholder"
-    """The child of a parent that is here, while its child is not."""
+    """Below a parent that is here, the placeholder stands for an absent child."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Ghost:
-    """One of them."""
+    """ssid's record of one ghost."""
 
     id: str
     pid: int
     node: int
-    """Where its body is."""
+    """The body's node."""
     begun: int
     """When the process began, in ticks."""
     output: Output | None = None
-    """To it; None while it is on its way to a new daemon."""
+    """The connection to the ghost; None while the ghost reconnects to a new ssid."""
     starts: bool = False
-    """Its command has been asked for, and has no processes yet as far as is known."""
+    """ssid has requested the ghost's command, and knows of no process of the command yet."""
     held: bool = False
-    """This node has been booted anew since: the descriptors are gone."""
+    """This node has rebooted since the body started: the descriptors are gone."""
     kind: Kind = Kind.GHOST
     adopted: bool = False
-    """It is what a process has left behind that has moved, or a placeholder."""
+    """The ghost was left behind by a move, or is a placeholder."""
     parent: int = 0
-    """Of a placeholder: whose child it is."""
+    """A placeholder's parent."""
     left_by: int = -1
-    """If its body has ended: the user whose process stays for those who use its descriptors."""
+    """After the body's end: the user of the fork that keeps the descriptors still in use."""
     below: int = 0
-    """Of a placeholder: the node that tells how it fares, where its parent has left something."""
+    """For a placeholder: the node where the parent's ghost or remnant reports on the child."""
     children: dict[int, int] = dataclasses.field(default_factory=dict)
     """The wait statuses of children here of which the process is to hear."""
     dropped: set[int] = dataclasses.field(default_factory=set)
-    """Placeholders that are here no more: nobody is to hear of their end."""
+    """Removed placeholders, whose end ssid must not report."""
     stops: bool = False
-    """It has been told to stop as its body has."""
+    """ssid has ordered the ghost to stop, as the body has."""
     over: bool = False
-    """The body has ended, and the ghost has been told; or it is dead itself."""
+    """The ghost has been told of the body's end, or is dead itself."""
     users: Users = dataclasses.field(default_factory=Users)
-    """Of its descriptors."""
+    """The users of the ghost's descriptors."""
     waiting: dict[int, tuple[bytes, asyncio.Future[tuple[int, bytes]]]] = dataclasses.field(
         default_factory=dict
     )
     """Orders without an answer, by their numbers."""
     words: asyncio.Queue[tuple[str, Message]] = dataclasses.field(default_factory=asyncio.Queue)
-    """What its body is to be told, in this order."""
+    """The pending messages for the body's node, in order."""
     changes: Changes = dataclasses.field(default_factory=Changes)
 
     @property
     def is_settled(self) -> bool:
-        """Whether it hears this daemon, or never will."""
+        """Whether the ghost is connected to this ssid, or never will be."""
         return self.output is not None or self.over
 
     def dump(self) -> Message:
-        """Return what the next daemon must know."""
+        """Return the state that the next ssid needs."""
         return {
             "id": self.id, "node": self.node, "begun": self.begun, "held": self.held,
             "adopted": self.adopted, "kind": self.kind, "parent": self.parent, "below": self.below,
@@ -99,7 +99,7 @@ class Ghost:
         }  # fmt: skip
 
     def again(self) -> Ghost:
-        """Return what the process is again, if it is to be another one and does not become that."""
+        """Return the record to reinstate if the ghost fails to become its arriving body."""
         users = Users.load(self.users.dump())
         return dataclasses.replace(
             self, output=None, adopted=True, stops=False, users=users, waiting={},
@@ -108,7 +108,7 @@ class Ghost:
 
     @classmethod
     def load(cls, pid: int, saved: Message) -> Ghost:
-        """Read it; raises ValueError, SsiError."""
+        """Read a saved ghost; raises ValueError, SsiError."""
         return cls(
             wire.get_text(saved, "id"), pid, wire.get_int(saved, "node", 1, MAX_NODE),
             wire.get_int(saved, "begun", 0, MAX_NUMBER), held=wire.get_flag(saved, "held"),
@@ -124,7 +124,7 @@ class Ghost:
 def is_process(ghost: Ghost) -> bool:
     """Tell whether the process that became this ghost is there."""
     if ghost.kind == Kind.PLACEHOLDER and not ghost.begun:
-        return Path(f"/proc/{ghost.pid}").exists()  # it has just been born
+        return Path(f"/proc/{ghost.pid}").exists()  # the placeholder has just been born
     try:
         return start_of(ghost.pid) == ghost.begun
     except (OSError, ValueError, IndexError):
@@ -140,7 +140,7 @@ def is_stopped(pid: int) -> bool:
 
 
 def has_set_off(pid: int) -> bool:
-    """Wake a ghost that is stopped; tell whether it is a ghost no more."""
+    """Wake a stopped ghost; tell whether the process is no longer a ghost."""
     try:
         is_ghost = Path(f"/proc/{pid}/exe").readlink().name == Path(PROGRAM).name
     except OSError:
@@ -151,7 +151,7 @@ def has_set_off(pid: int) -> bool:
 
 
 def wake(pid: int) -> None:
-    """Continue a ghost that has stopped with its body; not a word for the body."""
+    """Continue a ghost that has stopped with its body; the ghost does not forward this signal."""
     info = _INFO.pack(signal.SIGCONT, 0, -1, os.getpid(), 0, OWN_SIGNAL).ljust(INFO_SIZE, b"\0")
     with contextlib.suppress(ProcessLookupError):
         syscall(_QUEUEINFO, pid, signal.SIGCONT, info)

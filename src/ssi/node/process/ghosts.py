@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Ghosts: processes of this node whose bodies run on others (native/onnode.c).
 
-A ghost does what its body wants done with descriptors of this node, tells what signals it gets, and
-stops, goes on and ends as the body does. It outlives this daemon: the next one knows it by the file
-that is written before anything is asked of another node.
+A ghost operates on this node's descriptors for its body, and reports the signals that it receives.
+The ghost stops, continues and ends as the body does. A ghost outlives ssid: ssid writes a file
+before any request to another node, and the next ssid reads that file.
 """
 
 from __future__ import annotations
@@ -63,10 +63,10 @@ logger = logging.getLogger(__name__)
 
 FOLDER = Path("/run/ssi/ghosts")
 CONTINUED = 0xFFFF
-"""The wait status of who goes on."""
+"""The wait status of a continued process."""
 
 BACK_S = 30.0
-"""A ghost that has not come back to a new daemon by then is not one any more."""
+"""A new ssid gives up a ghost that has not reconnected within this time."""
 
 STOPS_S = 5.0
 
@@ -75,7 +75,7 @@ _STOPPED = 0x7F  # in a wait status
 
 
 class Kin(Protocol):
-    """Hears of what concerns parents and children on different nodes."""
+    """The receiver of events about parents and children on different nodes."""
 
     def hear_child(self, ghost: Ghost, child: int, status: int) -> None:
         """A child of a ghost's has ended, stopped or gone on."""
@@ -123,13 +123,13 @@ class Ghosts:
 
     @property
     def pids(self) -> set[int]:
-        """Of all ghosts, and of those that were killed and are still there."""
+        """The PIDs of all ghosts, including killed ghosts that still exist."""
         return {*self._by_pid, *self._killed}
 
-    # -- their lives -----------------------------------------------------------------------------
+    # -- the life cycle --------------------------------------------------------------------------
 
     def _take_over(self) -> None:
-        """Find those that the daemon before this one had."""
+        """Take over the previous ssid's ghosts."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for path in self._folder.iterdir():
             try:
@@ -141,20 +141,20 @@ class Ghosts:
             self._tasks.spawn(self._expect(ghost))
 
     async def _expect(self, ghost: Ghost) -> None:
-        """Wait until a ghost has come to this daemon, or take it for dead."""
+        """Wait until a ghost has connected to this ssid, or treat the ghost as dead."""
         waits = True
         while waits:
             with contextlib.suppress(TimeoutError):
                 comes = is_process(ghost) or ghost.left_by >= 0
                 async with asyncio.timeout(BACK_S if comes else 0):
                     await ghost.changes.wait_for(lambda: ghost.is_settled)
-            # One that is stopped, as its body is, comes when it goes on.
+            # A ghost that has stopped with its body connects when it continues.
             waits = ghost.output is None and not ghost.over and is_stopped(ghost.pid)
         if ghost.output is None:
             self.lose(ghost)
 
     def begin(self, pid: int, begun: int, node: int) -> Ghost:
-        """Return the ghost that process `pid` is; one that a daemon before this knew stays it."""
+        """Return the ghost for process `pid`; reuse the record of an earlier ssid."""
         ghost = self._by_pid.get(pid)
         if ghost and (is_process(ghost) or not ghost.begun):
             return ghost
@@ -191,7 +191,7 @@ class Ghosts:
         return ghost
 
     def list_placeholders(self, parent: int) -> list[Ghost]:
-        """Return those that are children of process `parent`."""
+        """Return the placeholders that are children of process `parent`."""
         return [
             one for one in self._by_pid.values()
             if one.kind == Kind.PLACEHOLDER and one.parent == parent
@@ -209,7 +209,7 @@ class Ghosts:
                 wake(ghost.pid)
 
     async def send_home(self, ghost: Ghost, move: str) -> None:
-        """Have it become its body again, which comes with this move; raises OSError, SsiError."""
+        """Order the ghost to become its body, which `move` brings; raises OSError, SsiError."""
         if is_stopped(ghost.pid):
             wake(ghost.pid)
         async with asyncio.timeout(BACK_S):
@@ -226,11 +226,11 @@ class Ghosts:
         await ghost.output.order(pack_order(Order.HOME, data=move.encode()))
         self.forget(ghost)
         ghost.changes.tell()
-        # It may have been told to stop just before, and hears nothing then.
+        # An earlier order may have just stopped the ghost, and a stopped ghost reads no orders.
         await wait_until(lambda: has_set_off(ghost.pid), within_s=BACK_S)
 
     async def _send_and_keep(self, ghost: Ghost, move: str, kept: Collection[int]) -> None:
-        """Do so, and leave somebody for those who use its descriptors on other nodes."""
+        """Send the ghost home, leaving a fork for the descriptors that other nodes use."""
         ghost.users.ended = True
         before = ghost.pid
         words = f"{move}\0{','.join(map(str, sorted(kept)))}"
@@ -242,9 +242,9 @@ class Ghosts:
         await wait_until(lambda: has_set_off(before), within_s=BACK_S)
 
     def take_back(self, ghost: Ghost) -> None:
-        """Have it be a ghost that was sent home, and is about to be one again.
+        """Reinstate a ghost that was sent home, and is about to become a ghost again.
 
-        `ghost` is what it was then (`Ghost.again`).
+        `ghost` is the earlier record (`Ghost.again`).
         """
         if keeper := self._by_id.get(ghost.id):
             ghost.waiting = keeper.waiting
@@ -257,21 +257,21 @@ class Ghosts:
         self._tasks.spawn(self._expect(ghost))
 
     async def wait_back(self, ghost: Ghost, *, stopped: bool) -> None:
-        """Wait until it is one; `stopped` if it was."""
+        """Wait until the process is a ghost again; stop the ghost if `stopped`."""
         await ghost.changes.wait_for(lambda: ghost.is_settled)
         if stopped and not ghost.over:
             await self.set_state(ghost, signal.SIGSTOP << 8 | _STOPPED)
 
     def disown(self, pid: int) -> None:
-        """It did not become one."""
+        """Forget the record of a process that did not become a ghost."""
         self.forget(self._by_pid[pid])
 
     def save(self, ghost: Ghost) -> None:
-        """Have the next daemon know it as it is now."""
+        """Write the ghost's state for the next ssid."""
         keep_line(f"{self._folder}/{ghost.pid}", wire.encode(ghost.dump()))
 
     async def hold(self, node: int) -> None:
-        """Have ghosts again for bodies on `node` that an earlier life of this node has begun."""
+        """Recreate the ghosts of bodies on `node` that this node started before its reboot."""
         try:
             answer = await self._asking.ask(node, "body-list", {})
         except SsiError as error:
@@ -314,12 +314,12 @@ class Ghosts:
         self._tell_porter(ghost)
 
     def _tell_porter(self, ghost: Ghost) -> None:
-        """Let others use its descriptors. Of one that is held none are left."""
+        """Let other nodes use the ghost's descriptors. A held ghost has no descriptors left."""
         if not ghost.held:
             self._porter.tell_ghost(ghost.id, ghost.pid if ghost.begun else 0)
 
     async def attend(self, ghost: Ghost, request: Request, output: Output) -> None:
-        """Hear what a ghost reports, until it has ended."""
+        """Receive a ghost's reports until the ghost has ended."""
         if not ghost.begun:
             ghost.begun = start_of(ghost.pid)
             self.save(ghost)
@@ -342,16 +342,16 @@ class Ghosts:
             await self._tell_body(ghost, *await ghost.words.get())
 
     def forget(self, ghost: Ghost) -> None:
-        """It is none: its command has not been started."""
+        """Remove a ghost's record, for example when its command has not been started."""
         self._porter.forget_ghost(ghost.id)
         self._by_id.pop(ghost.id, None)
-        # It may have a successor by now.
+        # Another ghost may have the PID by now.
         if self._by_pid.get(ghost.pid) is ghost:
             del self._by_pid[ghost.pid]
             forget_file(f"{self._folder}/{ghost.pid}")
 
     def kill(self, ghost: Ghost) -> None:
-        """End one that nobody needs any more."""
+        """Kill a ghost that is no longer needed."""
         self.forget(ghost)
         ghost.over = True
         with contextlib.suppress(ProcessLookupError):
@@ -360,7 +360,7 @@ class Ghosts:
             self._tasks.spawn(self._await_reaped(ghost.pid))
 
     def release(self) -> None:
-        """End those whose bodies have moved, and go on when this node has left."""
+        """Kill the ghosts of moved bodies; the bodies continue after this node has left."""
         for ghost in [one for one in self._by_pid.values() if one.adopted]:
             self.kill(ghost)
 
@@ -370,11 +370,11 @@ class Ghosts:
         self._killed.discard(pid)
 
     def lose(self, ghost: Ghost) -> None:
-        """The process has ended, unless with its body then by a kill: so ends the body."""
+        """Handle a ghost's end; if the ghost was killed before its body ended, kill the body."""
         if self._by_id.get(ghost.id) is not ghost:
             return
         if ghost.kind == Kind.PLACEHOLDER:
-            # Its parent may go elsewhere before it has heard of this.
+            # The parent may move before reaping the placeholder.
             ghost.over = True
             if self.kin:
                 self.kin.hear_end(ghost)
@@ -410,7 +410,7 @@ class Ghosts:
             await self.order(ghost, pack_order(Order.STATE, value=signal.SIGKILL))
             ghost.over = True
 
-    # -- what a ghost says -----------------------------------------------------------------------
+    # -- a ghost's reports -----------------------------------------------------------------------
 
     async def _take_report(self, ghost: Ghost, report: bytes, uid: int) -> None:
         kind, number, result, data = parse_report(report)
@@ -442,20 +442,20 @@ class Ghosts:
             self.kin.hear_orphan(ghost)
 
     def succeed(self, before: int, pid: int) -> Ghost | None:
-        """Return the ghost that `before` was and `pid` says to be; no daemon may have heard so."""
+        """Return the ghost that `pid` claims from `before`; ssid may have missed the handover."""
         ghost = self._by_pid.get(before)
         if ghost and ghost.left_by >= 0:
             self._pass_to(ghost, pid, ghost.left_by)
         return self._by_pid.get(pid)
 
     def _pass_to(self, ghost: Ghost, pid: int, uid: int) -> None:
-        """Its fork `pid` is the ghost from now on, if it is `uid`'s, who says so."""
+        """Make the fork `pid` the ghost, if the fork belongs to the reporting user `uid`."""
         try:
             begun = start_of(pid)
             if pid in self._by_pid or read_caller(pid).uids[1] != uid:
                 raise ProtocolError(f"{pid} as the keeper of {ghost.pid}")
         except (OSError, ValueError, IndexError):
-            return  # it has just ended
+            return  # the fork has just ended
         del self._by_pid[ghost.pid]
         (self._folder / str(ghost.pid)).rename(self._folder / str(pid))
         ghost.pid, ghost.begun = pid, begun
@@ -464,10 +464,10 @@ class Ghosts:
         self.save(ghost)
         ghost.changes.tell()
 
-    # -- what bodies want ------------------------------------------------------------------------
+    # -- requests from a body's node -------------------------------------------------------------
 
     async def order(self, ghost: Ghost, packed: bytes) -> None:
-        """Order it, as soon as it is there; one that has ended hears nothing."""
+        """Send an order once the ghost is connected; drop the order if the ghost has ended."""
         await ghost.changes.wait_for(lambda: ghost.is_settled)
         if ghost.output and not ghost.over:
             await ghost.output.order(packed)
@@ -483,7 +483,7 @@ class Ghosts:
         return ghost if ghost and call.node in {ghost.node, *ghost.users.others} else None
 
     async def _answer_do(self, call: Call) -> Message:
-        """Have a ghost do what only a member of its terminal's session may."""
+        """Order a ghost to make a call that only a member of the terminal's session may make."""
         ghost = self._used_by(call)
         order = Order(wire.get_int(call.body, "order", min(ANSWERED), max(ANSWERED)))
         number = next(self._numbers)
@@ -498,7 +498,7 @@ class Ghosts:
             return {"result": -EIO, "data": ""}
         future: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
         ghost.waiting[number] = (packed, future)
-        # One that has no daemon gets it when it comes to us.
+        # A disconnected ghost receives the order when it reconnects.
         if ghost.output and not ghost.over:
             await ghost.output.order(packed)
         result, data = await future
@@ -512,12 +512,12 @@ class Ghosts:
         return {}
 
     async def _close(self, ghost: Ghost, fds: Collection[int]) -> None:
-        """Close what nobody uses any more, and end one of which nobody uses anything."""
+        """Close unused descriptors, and end a ghost whose descriptors are all unused."""
         for fd in fds:
             self._porter.close_descriptor(ghost.id, fd)
             await self.order(ghost, pack_order(Order.CLOSE, fd=fd))
         if ghost.users.gone and ghost.kind == Kind.REMNANT:
-            # It may still be a parent: it says if it is not.
+            # The remnant may still have children, and reports ALONE if it has none.
             self.save(ghost)
             await self.order(ghost, pack_order(Order.REAP))
         elif ghost.users.gone and ghost.kind == Kind.GHOST and not ghost.over:
@@ -541,16 +541,16 @@ class Ghosts:
                 self.save(ghost)
         await self.set_state(ghost, status, others=stays)
         if final:
-            # Not before: who closes the last one would have it end in another way.
+            # Not earlier: the last descriptor's close would end the ghost with another status.
             ghost.users.ended = not others
             await self._close(ghost, [])
         return {}
 
     async def set_state(self, ghost: Ghost, status: int, *, others: bool = False) -> None:
-        """Have it stop, go on or end; `others` if its descriptors are still used."""
+        """Make the ghost stop, continue or end; `others` if its descriptors are still used."""
         if os.WIFCONTINUED(status):
             if ghost.stops:
-                # Not before it has done as it was told.
+                # The ghost must obey the stop order first.
                 await wait_until(lambda: is_stopped(ghost.pid), within_s=STOPS_S)
             ghost.stops = False
             if is_stopped(ghost.pid):
@@ -566,11 +566,11 @@ class Ghosts:
         if not os.WIFSTOPPED(status) and not others:
             self._porter.forget_ghost(ghost.id)
         await self.order(ghost, pack_order(Order.STATE, value=status, size=int(others)))
-        # The caller waits for the ghost, and nobody for the rest of this.
+        # Let the ghost run first: the caller waits for the ghost, not for the code below.
         os.sched_yield()
         if not os.WIFSTOPPED(status):
             ghost.over = not others
-            # It may have stopped with a body that was killed while it was stopped.
+            # The ghost may be stopped, if the body was killed while stopped.
             wake(ghost.pid)
 
     async def _answer_moved(self, call: Call) -> Message:
@@ -594,7 +594,7 @@ class Ghosts:
         return {"node": ghost.node if ghost and not ghost.over else 0}
 
     async def _answer_end(self, call: Call) -> Message:
-        """Nobody on the body's node uses its descriptors any more."""
+        """Record that no process on the body's node uses the ghost's descriptors any more."""
         if ghost := self._ghost_of(call):
             ghost.users.ended = True
             await self._close(ghost, [])

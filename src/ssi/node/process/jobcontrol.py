@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Process groups of this node, and what their terminal being in other hands means to them."""
+"""Process groups of this node, and job control for the groups in a terminal's background."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def parent_of(pid: int) -> int:
 
 
 def list_ancestors(pid: int, session: int) -> list[int]:
-    """Return the parent of a process, that one's parent and so on, up to the session's leader."""
+    """Return the ancestors of a process, from its parent up to the session's leader."""
     found: list[int] = []
     while pid != session and session_of(pid) == session and len(found) < MOST_ANCESTORS:
         pid = parent_of(pid)
@@ -89,8 +89,8 @@ def _is_orphaned(group: int) -> bool:
 def stop_for(thread: int, number: signal.Signals, spared: Collection[int]) -> int:
     """Send a background process's group SIGTTIN or SIGTTOU, as its terminal would.
 
-    Returns the error that its call then ends with: EINTR, so that it begins again when it goes on,
-    or EIO where it cannot be stopped; 0 when it may write all the same.
+    Returns the error for the process's call: EINTR, so that the call restarts when the process
+    continues; EIO if the process cannot be stopped; 0 if the process may write all the same.
     """
     try:
         group = os.getpgid(thread)

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The filter's listener: system calls that the kernel holds until we say what becomes of them.
+"""The filter's listener: system calls that the kernel holds until ssid gives a verdict.
 
-Which they are is in native/filter.h. The launcher keeps the descriptor. The porter takes the calls,
-and tells this daemon of those that are to be judged: the next daemon hears of what this one has not
-answered.
+native/filter.h lists the calls. The launcher keeps the descriptor. The porter takes the calls, and
+passes to ssid the calls that need a verdict. The porter repeats unanswered calls to the next ssid.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ _INT = 1 << 32
 
 
 def as_int(argument: int) -> int:
-    """Return what the kernel makes of an argument that is an int."""
+    """Convert an argument to an int as the kernel does."""
     value = argument & (_INT - 1)
     return value - _INT if value >= _INT >> 1 else value
 
@@ -52,7 +51,7 @@ class HeldCall:
 
     id: int
     thread: int
-    """Who calls: a thread, by its number in this node."""
+    """The calling thread's ID on this node."""
     number: int
     arguments: tuple[int, ...]
 
@@ -63,17 +62,17 @@ class HeldCall:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Verdict:
-    """What becomes of it: a result, an error number, or (neither) the kernel goes on with it."""
+    """A call's outcome: a result, an error number, or (neither) the kernel continues the call."""
 
     result: int = 0
     error: int = 0
     goes_on: bool = False
     written: tuple[int, bytes] | None = None
-    """What the caller is to find in its memory, and at which address."""
+    """An address in the caller's memory, and the bytes to write there."""
     fd: int = -1
-    """A descriptor of ours that it is to have a duplicate of, whose number is the result."""
+    """A descriptor of ssid to duplicate into the caller; the new number is the result."""
     data: bytes = b""
-    """What came of it besides, of which the judge makes `written`."""
+    """Further output of the call, from which the judge makes `written`."""
 
 
 GO_ON = Verdict(goes_on=True)
@@ -95,7 +94,7 @@ class Listener:
         porter.on_syscall = self._begin
 
     async def run(self, launcher: Launcher) -> None:
-        """Take the calls of all that `launcher` starts, until cancelled."""
+        """Take the calls of all processes below `launcher`, until cancelled."""
         while True:
             await launcher.wait_connected()
             self._listen(launcher.kept.pop(LISTENER))
@@ -117,7 +116,7 @@ class Listener:
     # -- callers that are interrupted ------------------------------------------------------------
 
     def is_signalled(self, call: HeldCall) -> bool:
-        """Tell whether the caller has got a signal since we have its call, or is gone."""
+        """Tell whether the caller has received a signal since ssid took the call, or is gone."""
         try:
             return bool(fcntl.ioctl(self._fd, SIGNALLED, bytearray(_ID.pack(call.id))))
         except OSError as error:
@@ -125,7 +124,7 @@ class Listener:
 
     def _begin(self, notification: bytes) -> None:
         number, thread, _, call, _, _, *arguments = _NOTIFICATION.unpack(notification)
-        # A porter that was killed has told of some already.
+        # A porter that was killed may have passed on this call already.
         if number not in self._attended:
             held = HeldCall(number, thread, call, tuple(arguments))
             task = asyncio.get_running_loop().create_task(self._attend(held))
@@ -142,7 +141,7 @@ class Listener:
     async def _attend(self, call: HeldCall) -> None:
         await self._listens.wait()
         is_answered = False
-        # What the judge has begun may go on behind the answer.
+        # Tasks that the judge has started may continue after the answer.
         judged.set((call.thread, lambda: is_answered or self.is_held(call)))
         try:
             verdict = await self._judge(call)
@@ -172,14 +171,14 @@ class Listener:
         try:
             fcntl.ioctl(self._fd, PUT, _PUT.pack(call.id, SENDS, fd, 0, os.O_CLOEXEC))
         except OSError as error:
-            # Gone, or it has no room for one.
+            # The caller is gone, or has no room for a descriptor.
             return error.errno or errno.EMFILE
         finally:
             os.close(fd)
         return 0
 
     def _write(self, call: HeldCall, verdict: Verdict) -> int:
-        """Write what the caller is to find; return the error number, 0 if there is none."""
+        """Write the verdict's bytes into the caller's memory; return the error number, or 0."""
         if verdict.written is None:
             return 0
         try:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a ghost is ordered, and what it reports. native/ghost.h is the same in C."""
+"""ssid's orders to a ghost, and the ghost's reports. native/ghost.h is the same in C."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ _HELLO = struct.Struct("=QQII")
 _SIGNAL = struct.Struct("=IiiII")
 
 SIGNAL_SIZE = 128
-"""Of a struct signalfd_siginfo."""
+"""The size of a struct signalfd_siginfo."""
 
 MAX_DATA = 32 * 1024
 """Bytes read or written by one order at most."""
 
 BACKGROUND = -4000
-"""A result: the terminal is in the hands of others."""
+"""A result: another group is in the terminal's foreground."""
 
 OWN_SIGNAL = 0x551
 
@@ -43,11 +43,11 @@ class Order(enum.IntEnum):
 
 
 ANSWERED = frozenset({Order.IOCTL, Order.IOCTL_VALUE, Order.TERMINAL})
-"""Those that have a result."""
+"""The orders that have a result."""
 
 
 class Flag(enum.IntFlag):
-    """Of an order."""
+    """The flags of an order."""
 
     SETS = 2
 
@@ -66,14 +66,14 @@ class Report(enum.IntEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Hello:
-    """What a ghost had before it became one."""
+    """The signal settings that a process had before becoming a ghost."""
 
     blocked: int
     ignored: int
     """Signals: bit n-1 for signal n."""
     death_signal: int
     keeps: int = 0
-    """If its body has ended: the ghost for whose descriptors it is there, as others use them."""
+    """After the body's end: the ghost whose descriptors this fork keeps for other processes."""
 
 
 def pack_order(
@@ -108,7 +108,7 @@ class Got:
 
     number: int
     code: int
-    """As in a siginfo: FROM_KERNEL for one of the terminal."""
+    """As in a siginfo: FROM_KERNEL for a terminal's signal."""
     pid: int
     uid: int
     value: int

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Descriptors of processes on other nodes: here they are of the remote device.
+"""pidfds of foreign processes, which are descriptors of the remote device here.
 
-Each is readable once its process has ended, and a signal sent by it goes to the process. The handle
-says all there is to know, so nothing has to be kept: the kernel keeps the handle.
+A pidfd is readable once its process has ended, and a signal sent by the pidfd goes to the process.
+The handle contains all the state, and the kernel keeps the handle, so ssid saves nothing.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ from ssi.node.waiting import wait_readable
 OPEN, SEND_SIGNAL = 434, 424
 
 NONBLOCK = os.O_NONBLOCK
-"""The only flag of pidfd_open: one of a thread alone (PIDFD_THREAD) cannot be had."""
+"""The only supported flag of pidfd_open: a thread's pidfd (PIDFD_THREAD) is not available."""
 
 PID_BITS = 22
 
 
 class Pidfds:
-    """The owner of their handles: PID and beginning name one process for ever."""
+    """The owner of pidfd handles: a PID and a start time name one process for ever."""
 
     def __init__(
         self, foreign: Foreign, asking: Asking, places: Places, device: Device, ics: Ics
@@ -53,7 +53,7 @@ class Pidfds:
         self._places = places
         self._device = device
         self._watched: dict[int, asyncio.Task[None]] = {}
-        """What waits for the end of a process that somebody polls, by the handle."""
+        """The tasks that wait for the end of polled processes, by handle."""
         self._polled: dict[int, list[Callable[[], None]]] = {}
         self._ended: set[int] = set()
         """Handles of processes that have ended."""
@@ -91,9 +91,9 @@ class Pidfds:
         return await self._foreign.send(call, pid, 0, number, info, begun)
 
     async def _find(self, thread: int, fd: int, number: int) -> tuple[int, int]:
-        """Return process and beginning that a descriptor is of; zeroes if the kernel can send.
+        """Return the PID and start time of a pidfd's process; zeroes if the kernel can send.
 
-        A ghost hears all signals but SIGSTOP.
+        A ghost forwards all signals but SIGSTOP.
         """
         if _is_device(thread, fd):
             handle = await self._device.find_handle(read_caller(thread).pid, fd)
@@ -102,22 +102,22 @@ class Pidfds:
             return pid, 0
         return 0, 0
 
-    # -- what is done to a descriptor --------------------------------------------------------------
+    # -- operations on a descriptor --------------------------------------------------------------
 
     async def read(self, wanted: Wanted, size: int) -> Result:
-        """Nothing is there to be read."""
+        """Refuse the read: a pidfd has no data."""
         del wanted, size
         return Result(-errno.EINVAL)
 
     async def write(self, wanted: Wanted, data: bytes) -> Result:
-        """Nor can anything be written."""
+        """Refuse the write: a pidfd takes no data."""
         del wanted, data
         return Result(-errno.EINVAL)
 
     async def control(
         self, wanted: Wanted, command: int, argument: int, data: bytes, returned: int
     ) -> Result:
-        """It is no terminal."""
+        """Refuse the ioctl: a pidfd is not a terminal."""
         del wanted, command, argument, data, returned
         return Result(-errno.ENOTTY)
 
@@ -133,10 +133,10 @@ class Pidfds:
         return Result(0)
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Nothing takes long."""
+        """Do nothing: no request on a pidfd takes long."""
 
     def release(self, handle: int) -> None:
-        """Wait for its end no longer: who else has one of the same process asks again."""
+        """Stop watching the process; the pollers of its other pidfds poll again."""
         self._ended.discard(handle)
         for notify in self._polled.pop(handle, []):
             notify()
@@ -144,7 +144,7 @@ class Pidfds:
             task.cancel()
 
     async def _watch(self, handle: int) -> None:
-        """Wait until the process has ended, and tell those who poll."""
+        """Wait until the process has ended, and notify the pollers."""
         pid, begun = _unpack(handle)
         node: int | None = self._places.find(pid)
         while node:
@@ -153,14 +153,14 @@ class Pidfds:
                 await self._asking.ask(node, "wait-exit", words, within_s=FOREVER_S)
                 break
             except NodeLost:
-                # It may have come from there and be on another node.
+                # The lost node may be the home of a process that runs on another node.
                 node, begun = await self._foreign.find(pid), 0
         self._ended.add(handle)
         self._watched.pop(handle, None)
         for notify in self._polled.pop(handle, []):
             notify()
 
-    # -- what others ask -------------------------------------------------------------------------
+    # -- requests from other nodes ---------------------------------------------------------------
 
     async def _answer_begun(self, call: Call) -> Message:
         """Tell when a process began, by this node's clock; a ghost is as good as its body."""
@@ -191,7 +191,7 @@ class Pidfds:
 
 
 def _unpack(handle: int) -> tuple[int, int]:
-    """Return PID and beginning."""
+    """Return a handle's PID and start time."""
     return handle & ((1 << PID_BITS) - 1), handle >> PID_BITS & MAX_BEGUN
 
 
@@ -203,7 +203,7 @@ def _is_device(thread: int, fd: int) -> bool:
 
 
 def _pid_of(thread: int, fd: int) -> int:
-    """Return of which process a descriptor of `thread` is; 0 if of none that is there."""
+    """Return the PID of a pidfd of `thread`; 0 if the descriptor names no existing process."""
     try:
         text = read_record(f"/proc/{thread}/fdinfo/{fd}")
     except OSError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where a process is: its PID says from where it comes, and here is known who is elsewhere."""
+"""The location of a process: the PID names the home, and the home knows the body's node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ssi.node.process.standins import StandIns
 
 
 class Places:
-    """What this node knows."""
+    """This node's knowledge of where processes are."""
 
     def __init__(self, node: int, ghosts: Ghosts, bodies: Bodies, stand_ins: StandIns) -> None:
         self.node = node
@@ -23,24 +23,24 @@ class Places:
         self.arriving: set[int] = set()
         """Processes that are being restored here."""
         self.kept: set[int] = set()
-        """Processes that only keep the memory of one that has left."""
+        """Processes that only keep the memory of a process that has left."""
         self.on_move: list[Callable[[int], Awaitable[None]]] = []
-        """Hear of a process that is about to be here, or no more."""
+        """Callbacks for a process that is about to arrive or leave."""
         self.on_arrival: list[Callable[[int, int], None]] = []
-        """Hear the PID and the former node of each process that has moved here."""
+        """Callbacks that take the PID and the source node of each process that has moved here."""
 
     async def tell_move(self, pid: int) -> None:
-        """Have everybody forget where process `pid` was."""
+        """Tell the callbacks to forget where process `pid` was."""
         for hear in self.on_move:
             await hear(pid)
 
     def tell_arrival(self, pid: int, former: int) -> None:
-        """Tell the hearers that process `pid` has come from node `former`."""
+        """Tell the callbacks that process `pid` has come from node `former`."""
         for hear in self.on_arrival:
             hear(pid, former)
 
     def find(self, pid: int) -> int:
-        """Return the node to ask about process `pid`: this one if it can only be here."""
+        """Return the node to ask about `pid`: this node if the process can only be here."""
         if ghost := self.ghosts.find(pid):
             return ghost.node
         if self.bodies.find(pid):
@@ -48,16 +48,16 @@ class Places:
         return origin_of(pid) or self.node
 
     def is_arriving(self, pid: int) -> bool:
-        """Tell whether it is being restored here, and may still run where it comes from."""
+        """Tell whether `pid` is being restored here, and may still run on the source."""
         return any(body.pid == pid for body in self.bodies.arriving)
 
     def is_placeholder(self, pid: int) -> bool:
-        """Tell whether a process of this node only stands for one elsewhere."""
+        """Tell whether a process of this node only stands for a process elsewhere."""
         return pid in self.stand_ins or self.ghosts.find(pid) is not None
 
     @property
     def hidden(self) -> set[int]:
-        """All processes of this node that only stand for one elsewhere, or keep what it has."""
+        """The local processes that only stand for a process elsewhere, or keep its memory."""
         return self.ghosts.pids | self.stand_ins.pids | self.kept
 
     @property
@@ -66,7 +66,7 @@ class Places:
         return {body.pid: body.tty for body in self.bodies.all if body.pid and body.tty}
 
     def is_ghost(self, pid: int) -> bool:
-        """Tell whether it is a ghost here."""
+        """Tell whether `pid` is a ghost here."""
         return self.ghosts.find(pid) is not None
 
     def is_spread(self, group: int) -> bool:
@@ -77,9 +77,9 @@ class Places:
     def nodes_of_group(self, group: int, members: list[int]) -> set[int]:
         """Return the other nodes on which there may be members of a group.
 
-        `members` are those of this node, placeholders with them: where one is a ghost, others may
-        be where its body is, and so they may where the body of the leader is. Of one that is about
-        to start none are, and its node may be silent.
+        `members` are the members here, including ghosts and stand-ins. If a member or the leader
+        is a ghost, the body's node may have more members. A body that is about to start has
+        brought no members to its node, and that node may be silent.
         """
         ghosts = (self.ghosts.find(pid) for pid in (group, *members))
         return {ghost.node for ghost in ghosts if ghost and not ghost.starts}

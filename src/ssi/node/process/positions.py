@@ -22,7 +22,7 @@ _NUMBER = struct.Struct("=Q")
 def share(fd: int, number: int = 0) -> int:
     """Return the number of a file's position; raises OSError.
 
-    With a `number` the file takes the position that has it.
+    With a `number`, the file joins the shared position of that number.
     """
     (given,) = _NUMBER.unpack(fcntl.ioctl(fd, _SHARE, _NUMBER.pack(number)))
     return int(given)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is done to descriptors that lead to ghosts, and is not the porter's affair alone.
+"""Operations on ghosts' descriptors that the porter cannot do alone.
 
 A body that is a shell gives its terminal to groups of this node, which the terminal's own node does
-not know. There the terminal stays with the body's group, and who has it is decided here.
+not know. There the terminal stays with the body's group; ssid here decides the foreground group.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ UNKNOWN = {-errno.ESRCH, -errno.EPERM}
 """The answers of a ghost of an older version, which does not know OR_OWN."""
 
 MAX_READ = 64 * 1024
-"""What this daemon reads for others at once."""
+"""The most bytes that ssid reads for a caller at once."""
 
 AGAIN = 1 << 56
-"""Set in the number of what follows from a request."""
+"""A bit set in the number of a call that ssid makes for a request."""
 
 TERMINAL = "/dev/tty"
 STANDARD = ("stdin", "stdout", "stderr")
@@ -66,7 +66,7 @@ def find_opened(thread: int) -> str | None:
         if number == "running":
             return None
         address = int(words[OPENS[int(number)]], 16)
-        # Not beyond its page: the next one may not be there.
+        # Stop at the end of the page: the next page may not be mapped.
         size = min(MAX_PATH, PAGE - address % PAGE)
         data = read_memory(thread, address, size)
         if b"\0" not in data:
@@ -101,10 +101,10 @@ class RemoteFiles:
             return os.getpgid(wanted.thread) != body.foreground
         return False
 
-    # -- what the porter does not do by itself ---------------------------------------------------
+    # -- requests that the porter passes on ------------------------------------------------------
 
     async def read(self, wanted: Wanted, size: int) -> Result:
-        """Read, unless somebody else has the terminal: then the caller is stopped."""
+        """Read the descriptor, or stop the caller if another group has the terminal."""
         if wanted.about & About.IN_BACKGROUND or self._lacks_terminal(wanted):
             return Result(-self._stop(wanted, signal.SIGTTIN))
         answer = await self._do(
@@ -115,7 +115,7 @@ class RemoteFiles:
         return answer
 
     async def write(self, wanted: Wanted, data: bytes) -> Result:
-        """Write to a terminal that somebody else has, unless the caller is stopped for it."""
+        """Write to a terminal that another group has, unless SIGTTOU stops the caller."""
         if error := self._stop(wanted, signal.SIGTTOU):
             return Result(-error)
         call = Frame(Type.CALL, Kind.FILE, Operation.WRITE, Flag.FORCE, data=data)
@@ -129,7 +129,7 @@ class RemoteFiles:
         return Result(answer.result, answer.data)
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that is under way end soon."""
+        """Interrupt a pending request."""
         with contextlib.suppress(OSError):
             owner, _ = self._bodies.place_of(wanted.handle)
             self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)
@@ -139,10 +139,10 @@ class RemoteFiles:
         del wanted, events, notify
         return Result(-errno.EIO)
 
-    # -- what the ghost itself does, as a member of its terminal's session -----------------------
+    # -- calls that the ghost makes, as a member of its terminal's session -----------------------
 
     async def _order(self, handle: int, order: Order, **fields: object) -> Result:
-        """Have the ghost do something; raises OSError when none is left."""
+        """Send the ghost an order; raises OSError when no ghost is left."""
         body, fd = self._bodies.of(handle)
         words = {
             "id": body.id, "order": int(order), "fd": fd, "value": 0, "size": 0, "flags": 0,
@@ -179,7 +179,7 @@ class RemoteFiles:
     async def _set(self, wanted: Wanted, order: Order, words: dict[str, object]) -> Result:
         """Do an ioctl for which a process in the background is stopped.
 
-        Here one that this node's shell has put there; at home one whose whole job is.
+        ssid checks for the background of a shell here; the ghost checks for the whole job at home.
         """
         if self._lacks_terminal(wanted) and (error := self._stop(wanted, signal.SIGTTOU)):
             return Result(-error)
@@ -196,9 +196,9 @@ class RemoteFiles:
     async def reopen(self, thread: int) -> int | None:
         """Return the handle for a thread that opens the device by name.
 
-        It is either its terminal, or one of its descriptors by such a name as /dev/stdout.
+        The name means the thread's terminal, or one of its descriptors, as /dev/stdout does.
         """
-        # It has just asked, and may not sleep yet: until then nobody can look.
+        # The thread may not sleep yet, and /proc shows the system call only of a sleeping thread.
         await wait_until(lambda: find_opened(thread) is not None, within_s=WITHIN_S)
         path = find_opened(thread) or ""
         if path == TERMINAL:
@@ -223,5 +223,5 @@ class RemoteFiles:
         return handle
 
     def release(self, handle: int) -> None:
-        """Take it that one descriptor of this handle is closed."""
+        """Record that one descriptor of this handle is closed."""
         self._bodies.release(handle)

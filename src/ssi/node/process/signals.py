@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Signals: done on the node where the process is, by the kernel's rule for who may send them."""
+"""Signals: the ssid of the process's node sends them, by the kernel's permission rule."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ssi.node.libc import syscall
 from ssi.node.process.caller import MAX_PID, Caller, Pid, read_caller
 
 INFO_SIZE = 128
-"""Of the kernel's siginfo."""
+"""The size of the kernel's siginfo."""
 
 _INFO = struct.Struct("=iiiiiIq")
 """Signal, error, code, a gap, sender's PID and real user ID, value."""
@@ -41,7 +41,7 @@ class Sending:
     thread: Annotated[int, range(MAX_PID + 1)]
     """0: whichever thread the kernel chooses."""
     number: Annotated[int, range(signal.NSIG)]
-    """0: none is sent, only the right to is asked for."""
+    """0: check the permission only, and send no signal."""
     info: bytes
     """The kernel's siginfo; empty for a plain kill."""
     caller: Caller
@@ -58,7 +58,7 @@ def load_sending(message: Message) -> Sending:
 def make_info(number: int, caller: Caller) -> bytes:
     """Return the siginfo of a plain kill.
 
-    Only the kernel itself may say SI_USER of somebody else; sender and user are right.
+    Only the kernel may set SI_USER for another sender; the sender's PID and user are right.
     """
     return _INFO.pack(number, 0, QUEUED, 0, caller.pid, caller.uids[0], 0).ljust(INFO_SIZE, b"\0")
 
@@ -74,14 +74,14 @@ def may_send(number: int, caller: Caller, target: Caller, *, same_session: bool)
 def send(sending: Sending, *, session: int = 0) -> None:
     """Send a signal to a process of this node; raises OSError as the kernel would.
 
-    `session` is that of the caller. A thread that does not lead its process stands for that.
+    `session` is the caller's session. The ID of any thread stands for the thread's process.
     """
     process = read_caller(sending.pid).pid
     if process != sending.pid:
         if sending.thread:
             raise ProcessLookupError(errno.ESRCH, "no such process")
         sending = dataclasses.replace(sending, pid=process)
-    # By descriptor: the number may mean somebody else a moment later.
+    # Use a pidfd: the PID may belong to another process a moment later.
     fd = os.pidfd_open(sending.pid)
     try:
         _check(sending, session)
@@ -94,7 +94,7 @@ def send(sending: Sending, *, session: int = 0) -> None:
 def deliver(
     pid: int, number: int, sender: int, uid: int, value: int, *, code: int = QUEUED
 ) -> None:
-    """Send a signal that another process has got, with what it was told of it; raises OSError."""
+    """Forward a signal that another process received, with its siginfo; raises OSError."""
     fd = os.pidfd_open(pid)
     try:
         info = _INFO.pack(number, 0, code, 0, sender, uid, value).ljust(INFO_SIZE, b"\0")

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Stand-ins: processes here that have the PIDs of parents and leaders that are on other nodes.
 
-Below them bodies are born, so that getppid(), getsid() and getpgid() are the kernel's own answers.
-Each is a fork of a visitors' stand-in, or of another one when it belongs to that one's session.
-A visitors', itself a fork of the launcher, stands for nobody; it has a mount namespace in which
-/dev is that of another node: there is one for each node whose /dev somebody here has. A stand-in is
-there as long as somebody needs it, and a little longer: a shell's next command needs it again.
+Bodies are born below stand-ins, so the kernel itself answers getppid(), getsid() and getpgid().
+A stand-in is a fork of a visitors' stand-in, or of another stand-in of the same session.
+A visitors' stand-in is a fork of the launcher, and stands for no process. Its mount namespace has
+another node's /dev; each node whose /dev a process here uses has one visitors' stand-in. A stand-in
+lasts a little longer than its last user, because a shell's next command needs the same stand-in.
 """
 
 from __future__ import annotations
@@ -45,26 +45,26 @@ T = TypeVar("T")
 
 
 def home_folder(node: int) -> str:
-    """Return the folder that is /dev for those of a node who run on others."""
+    """Return the folder that is /dev for a node's processes that run on other nodes."""
     return f"/devfs/.home{node}"
 
 
 class StandIn:
-    """One of them."""
+    """ssid's record of one stand-in."""
 
     def __init__(self, pid: int, client: Launcher, above: StandIn | None, devices: int = 0) -> None:
         self.pid = pid
         self.devices = devices
-        """The node whose /dev is that of who is born below."""
+        """The node whose /dev the stand-in's children have."""
         self.client = client
         self.users: set[object] = set()
-        """Bodies born below it, and stand-ins forked from it."""
+        """The bodies and stand-ins that are forked from this stand-in."""
         self.above = above
         self.ending: asyncio.TimerHandle | None = None
 
 
 class StandIns:
-    """All of this node."""
+    """All stand-ins of this node."""
 
     def __init__(self, node: int, launcher: Launcher, folder: Path = FOLDER) -> None:
         self._node = node
@@ -72,15 +72,15 @@ class StandIns:
         self._folder = folder
         self._all: dict[int, StandIn] = {}
         self._visitors: dict[int, Launcher] = {}
-        """The parents of who has no stand-in for one, by the nodes whose /dev they have."""
+        """The parents of bodies that have no other stand-in, by the node whose /dev they have."""
         self.devices_shown = asyncio.Event()
-        """There is a /devfs, of which they take /dev."""
+        """Set once /devfs exists, from which the visitors' stand-ins take /dev."""
         self._lock = asyncio.Lock()
-        """Each wait of its holder has a limit: all that comes to this node needs a stand-in."""
+        """Each wait under this lock has a timeout: every process that comes needs a stand-in."""
         self._tasks = Tasks()
 
     async def _in_turn(self, work: Coroutine[Any, Any, T]) -> T:
-        """Have `work` done alone, and to its end."""
+        """Run `work` under the lock, and to its end."""
 
         async def do() -> T:
             async with self._lock:
@@ -93,21 +93,21 @@ class StandIns:
 
     @property
     def visitors(self) -> set[int]:
-        """The PIDs of those that stand for nobody."""
+        """The PIDs of the visitors' stand-ins."""
         return {client.pid for client in self._visitors.values()}
 
     @property
     def pids(self) -> set[int]:
-        """Their PIDs."""
+        """The PIDs of all stand-ins."""
         return {*self._all, *self.visitors}
 
     @property
     def clients(self) -> list[Launcher]:
-        """What talks to each."""
+        """The clients of all stand-ins."""
         return [*self._visitors.values(), *(one.client for one in self._all.values())]
 
     def parent_of(self, above: StandIn | None, devices: int) -> Launcher:
-        """Return what talks to the parent of who has this stand-in, or none."""
+        """Return the client of `above`, or of the visitors' stand-in if `above` is None."""
         return above.client if above else self._visitors.get(devices, self._launcher)
 
     def devices_of(self, pid: int) -> int:
@@ -120,7 +120,7 @@ class StandIns:
         return self._node
 
     async def _have_visitors(self, devices: int) -> Launcher:
-        """Have what all are forks of that have the /dev of that node; raises OSError, SsiError."""
+        """Find or start the visitors' stand-in for a node's /dev; raises OSError, SsiError."""
         if devices not in self._visitors:
             program = Program([], {}, cwd=home_folder(devices), visitors=True)
             self._visitors[devices] = await self._start(
@@ -129,7 +129,7 @@ class StandIns:
         return self._visitors[devices]
 
     async def take_over(self) -> None:
-        """Find those that the daemon before this one has left."""
+        """Take over the previous ssid's stand-ins."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         await self._launcher.wait_connected()
         for path in sorted(self._folder.iterdir()):
@@ -155,23 +155,23 @@ class StandIns:
                     one.users.add(below)
 
     def end_unused(self) -> None:
-        """End those of which nobody has said that he uses them."""
+        """Schedule the end of the stand-ins that have no registered user."""
         for one in self._all.values():
             self._consider(one)
 
     def find(self, pid: int) -> StandIn | None:
-        """Return the one of that PID."""
+        """Return the stand-in with that PID."""
         return self._all.get(pid)
 
     async def use(
         self, user: object, parents: Sequence[int], session: int, group: int, devices: int
     ) -> StandIn | None:
-        """Return the one below which `user` is to be born; None if that is the visitors'.
+        """Return the stand-in below which `user` is to be born; None for the visitors' stand-in.
 
-        `parents` are its parent, that one's parent and so on, as far as they matter. A process of
-        no node's range is of each node alone, and the visitors' is there for it; so it is for one
-        whose PID something else here has. `devices` is the node whose /dev `user` has; all of a
-        session have the same. Raises OSError or SsiError if there is no place at all.
+        `parents` are the ancestors of `user` that matter, nearest first. The visitors' stand-in
+        replaces a parent whose PID is in no node's range (each node has such PIDs for itself), or
+        is taken here. `devices` is the node whose /dev `user` has; a whole session has the same
+        /dev. Raises OSError or SsiError if there is no place at all.
         """
         try:
             async with asyncio.timeout(SHOWN_S):
@@ -229,24 +229,24 @@ class StandIns:
         return one
 
     def _find_above(self, pid: int, session: int, parents: Sequence[int]) -> int:
-        """Return whose child a stand-in is to be: its process may come here in its place."""
+        """Return the parent for a stand-in, which the real process may replace later."""
         known = dict(itertools.pairwise(parents))
         above = known.get(pid, session)
-        # One that is here itself has no stand-in.
+        # A process that is here itself has no stand-in.
         return above if above in self._all or not Path(f"/proc/{above}").exists() else session
 
     async def _make(self, pid: int, session: int, above: StandIn | None, devices: int) -> StandIn:
         launcher = self.parent_of(above, devices)
         program = Program(
             [], {}, pid=pid, session=pid == session or above is None,
-            # One that is no leader is in the session's own group: nothing asks for it.
+            # A stand-in that is no leader is in the session's own group: no call asks for that.
             group=LEADS if above else STAYS,
         )  # fmt: skip
         client = await self._start(launcher, str(pid), program)
         return StandIn(pid, client, above, above.devices if above else devices)
 
     async def _start(self, launcher: Launcher, name: str, program: Program) -> Launcher:
-        """Start one, and return what talks to it; raises OSError, SsiError."""
+        """Start a stand-in, and return its client; raises OSError, SsiError."""
         path, key = self._folder / name, PREFIX + name
         path.unlink(missing_ok=True)
         client = Launcher(self._node, path)
@@ -269,7 +269,7 @@ class StandIns:
 
     @staticmethod
     async def _wait_end(parent: Launcher, key: str, *, within_s: float) -> bool:
-        """Wait until one has ended, and have that forgotten; False if it takes too long."""
+        """Wait for a stand-in's end, and have `parent` forget the key; False on a timeout."""
         try:
             async with asyncio.timeout(within_s):
                 await parent.wait(key)
@@ -279,14 +279,14 @@ class StandIns:
         return True
 
     def leave(self, user: object) -> None:
-        """`user` needs none any more."""
+        """Remove `user` from the users of all stand-ins."""
         for one in self._all.values():
             if user in one.users:
                 one.users.discard(user)
                 self._consider(one)
 
     def _consider(self, one: StandIn) -> None:
-        """End it in a while if nobody uses it until then."""
+        """Schedule the end of an unused stand-in; a new user cancels the end."""
         if not one.users and one.ending is None:
             loop = asyncio.get_running_loop()
             one.ending = loop.call_later(LINGER_S, lambda: self._tasks.spawn(self._end_later(one)))
@@ -305,7 +305,7 @@ class StandIns:
         if one.ending:
             one.ending.cancel()
             one.ending = None
-        with contextlib.suppress(SsiError):  # it was killed
+        with contextlib.suppress(SsiError):  # the stand-in was killed
             one.client.end()
         parent, key = self.parent_of(one.above, one.devices), f"{PREFIX}{one.pid}"
         if not await self._wait_end(parent, key, within_s=END_S):
@@ -315,7 +315,7 @@ class StandIns:
                 logger.error("stand-in %d cannot be killed", one.pid)
                 self._consider(one)
                 return
-        # Not before: the stand-in may have to say something, and loses our word if nobody reads it.
+        # Close only now: a stand-in whose replies stay unread may lose ssid's request.
         one.client.close()
         del self._all[one.pid]
         (self._folder / str(one.pid)).unlink(missing_ok=True)
@@ -324,7 +324,7 @@ class StandIns:
             self._consider(one.above)
 
     async def make_room(self, pid: int) -> bool:
-        """End one that nobody uses; return whether the PID is free of stand-ins."""
+        """End stand-in `pid` if unused; return whether the PID is free of stand-ins."""
         return await self._in_turn(self._make_room(pid))
 
     async def _make_room(self, pid: int) -> bool:
@@ -334,10 +334,11 @@ class StandIns:
         return pid not in self._all
 
     async def give_place(self, pid: int, group: int, session: int) -> tuple[StandIn, str] | None:
-        """Forget one whose process is about to come in its place.
+        """Forget a stand-in that its arriving process is about to replace.
 
-        Returns it, and the key that it has with the one above it; None if others of its session
-        need it, or are below it. The group of the process is there then. Raises OSError, SsiError.
+        Returns the stand-in and its key in its parent; the process's group then exists here.
+        Returns None if other stand-ins of the session need this stand-in, or are its children.
+        Raises OSError, SsiError.
         """
         return await self._in_turn(self._give_place(pid, group, session))
 
@@ -358,21 +359,21 @@ class StandIns:
         return one, f"{PREFIX}{pid}"
 
     def open_again(self, one: StandIn) -> int:
-        """Return the socket of one that is to be there again: its process cannot be restored."""
+        """Return a new socket for a stand-in whose process cannot be restored."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
             listener.bind(os.fspath(self._folder / str(one.pid)))
             listener.listen()
             return listener.detach()
 
     async def take_back(self, one: StandIn, children: Mapping[str, int]) -> None:
-        """Have one again that has its socket, and these children; raises OSError, SsiError."""
+        """Reinstate a stand-in that has its socket and these children; raises OSError, SsiError."""
         await self._in_turn(self._take_back(one, children))
 
     async def _take_back(self, one: StandIn, children: Mapping[str, int]) -> None:
         one.client = Launcher(self._node, self._folder / str(one.pid))
         async with asyncio.timeout(START_S):
             await one.client.connect()
-        # The kernel may still take us for who listens there.
+        # The kernel may still report ssid as the socket's listener.
         one.client.pid = one.pid
         one.client.adopt(children)
         self._all[one.pid] = one
@@ -380,7 +381,7 @@ class StandIns:
             one.above.users.add(one)
 
     async def end(self, pid: int) -> None:
-        """End one whatever it is used for: its process has ended, or its PID is to be another's."""
+        """End a stand-in even if used: its process has ended, or another process needs the PID."""
         await self._in_turn(self._end_by_pid(pid))
 
     async def _end_by_pid(self, pid: int) -> None:

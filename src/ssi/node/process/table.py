@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The table of processes: what people run on this node."""
+"""The table of the processes that users run on this node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ssi.node.processes import count_ran_s, list_userland
 from ssi.node.smallfiles import read_bytes, read_text
 
 MAX_COMMAND = 4096
-"""Characters of a command that are told."""
+"""The most characters of a command in a row."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -26,14 +26,14 @@ class Row:
     uid: int
     """The effective user."""
     state: str
-    """As ps has it: a letter."""
+    """A letter, as in ps."""
     time_s: float
-    """Of processors, used by itself."""
+    """The processor time that the process itself has used."""
     command: str
 
 
 def parse_row(stat: str, uid: int, words: bytes) -> Row:
-    """Return the process that /proc/PID/stat and cmdline tell of; who has no words has a name."""
+    """Return the row for /proc/PID/stat and cmdline; the name replaces an empty command line."""
     head, _, rest = stat.rpartition(")")
     pid, _, name = head.partition("(")
     fields = rest.split()
@@ -42,7 +42,7 @@ def parse_row(stat: str, uid: int, words: bytes) -> Row:
 
 
 def list_rows(is_hidden: Callable[[int], bool], *, everything: bool) -> Iterator[Row]:
-    """Yield the processes of the userland, by PID, and zombies whose parents are of it; or all."""
+    """Yield the userland's processes and their zombie children, by PID; or all processes."""
     people = {pid for pid in list_userland() if origin_of(pid)}
     for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
         if is_hidden(pid) or not (everything or origin_of(pid)):
@@ -58,4 +58,4 @@ def _read_row(pid: int) -> Row | None:
         uid = read_caller(pid).uids[1]
         return parse_row(read_text(folder / "stat"), uid, read_bytes(folder / "cmdline"))
     except (OSError, ValueError, IndexError):
-        return None  # it has just ended
+        return None  # the process has just ended

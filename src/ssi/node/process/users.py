@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which nodes use the descriptors of a ghost: that of its body, and those that the body has left.
+"""The nodes that use a ghost's descriptors: the body's node, and nodes that the body has left.
 
-Where a body was, its children may still have descriptors that lead to the ghost. So each is only
-closed when nobody has it on any node.
+On a node that the body has left, its children may still have descriptors that lead to the ghost.
+So the ghost closes a descriptor only when no process on any node uses the descriptor.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ MAX_FD = 2**20
 
 @dataclasses.dataclass(slots=True)
 class Users:
-    """Of one ghost."""
+    """The users of one ghost's descriptors."""
 
     closed: set[int] = dataclasses.field(default_factory=set)
-    """By the body."""
+    """The descriptors that the body has closed."""
     others: dict[int, set[int]] = dataclasses.field(default_factory=dict)
-    """What those have open that the body has left behind, by their nodes."""
+    """The descriptors still open on each node that the body has left."""
     ended: bool = False
-    """The body has, and nobody on its node uses any."""
+    """The body has ended, and no process on its node uses a descriptor."""
 
     def dump(self) -> Message:
-        """Return what the next daemon must know."""
+        """Return the state that the next ssid needs."""
         others = [{"node": node, "fds": sorted(fds)} for node, fds in self.others.items()]
         return {"closed": sorted(self.closed), "others": others, "ended": self.ended}
 
     @classmethod
     def load(cls, saved: Message) -> Users:
-        """Read it, or raise ProtocolError."""
+        """Read the saved users, or raise ProtocolError."""
         others = {
             wire.get_int(one, "node", 1, MAX_NODE): set(wire.get_ints(one, "fds", 0, MAX_FD))
             for one in wire.get_objects(saved, "others")
@@ -45,17 +45,17 @@ class Users:
 
     @property
     def gone(self) -> bool:
-        """Whether nobody uses any descriptor any more."""
+        """Whether no process uses any descriptor any more."""
         return self.ended and not self.others
 
     def move(self, old: int, new: int, open_at_old: Collection[int]) -> None:
-        """The body goes from one node to another; some of the descriptors are open where it was."""
+        """Record the body's move from `old` to `new`; `open_at_old` stay open on the source."""
         if open_at_old and old != new:
             self.others[old] = set(open_at_old)
         self.closed -= self.others.pop(new, set())
 
     def close(self, node: int, fd: int) -> bool:
-        """Take it that `node` has closed one; return whether nobody has it any more."""
+        """Record that `node` has closed `fd`; return whether `fd` is unused now."""
         if node in self.others:
             self.others[node].discard(fd)
             if not self.others[node]:
@@ -65,7 +65,7 @@ class Users:
         return self._is_unused(fd)
 
     def lose(self, node: int) -> list[int]:
-        """Take it that `node` is dead; return what nobody has any more."""
+        """Record that `node` is dead; return the descriptors that are unused now."""
         return [fd for fd in self.others.pop(node, set()) if self._is_unused(fd)]
 
     def _is_unused(self, fd: int) -> bool:
