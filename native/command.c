@@ -85,7 +85,7 @@ static int explain(const char *name, int error)
 		dprintf(STDERR_FILENO, "%s: this is no node of a cluster: " LOCAL_FOLDER " is missing\n", name);
 		return 1;
 	case EPERM:
-		return complain(name, "who listens at " LOCAL_FOLDER "/ssid.sock is not the node daemon");
+		return complain(name, "the listener at " LOCAL_FOLDER "/ssid.sock is not the node daemon");
 	case ETIMEDOUT:
 		return complain(name, "the node daemon does not answer");
 	case E2BIG:
@@ -269,7 +269,7 @@ static int run(struct session *session, const char *request, size_t size)
 			return status;
 		if (session->manner != QUERY || session->written)
 			return complain(session->name,
-					"the node daemon has ended; what was asked may be done or not");
+					"the node daemon has ended; the request may be done or not");
 		if (!local_patience_wait(&patience))
 			return explain(session->name, ETIMEDOUT);
 	}

@@ -180,4 +180,4 @@ class System:
                 merge([texts[name]], texts[name])
             self._known[node] = texts
         except SsiError as error:
-            logger.warning("node%d tells nothing of itself: %s", node, error)
+            logger.warning("node%d does not report its load and memory: %s", node, error)

@@ -117,7 +117,7 @@ class Table:
                 answer = await stream.answer()
             return self._take(node, told, rows, answer)
         except (SsiError, TimeoutError) as error:
-            logger.warning("node%d tells nothing of its processes: %s", node, error)
+            logger.warning("node%d does not report its processes: %s", node, error)
             return ()
 
     def _take(

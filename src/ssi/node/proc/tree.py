@@ -150,7 +150,7 @@ class Tree:
         place = place_of(number)
         found = self._table.find(place.pid) if place else None
         if place is None or found is None:
-            raise ProcessLookupError(errno.ESRCH, "it has ended")
+            raise ProcessLookupError(errno.ESRCH, "the process has ended")
         return place, *found
 
     def _render(self, place: Place, node: int, row: Row) -> bytes:

@@ -299,7 +299,7 @@ def _refuse() -> None:
 
 def _refuse_unknown() -> None:
     # ssid refuses unknown values itself: the kernel may know more values, and ssid calls as root.
-    raise OSError(errno.EINVAL, "no such thing")
+    raise OSError(errno.EINVAL, "unknown policy, priority or flag")
 
 
 def _check_affinity(attempt: Attempt, target: Caller) -> None:

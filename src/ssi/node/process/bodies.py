@@ -615,7 +615,7 @@ class Bodies:
         """Record that a descriptor of this handle has been opened."""
         body, fd = self._by_serial.get(handle >> FD_BITS), handle & FD_MASK
         if body is None:
-            raise OSError(errno.EIO, "its process has ended")
+            raise OSError(errno.EIO, "the body has ended")
         body.handles[fd] = body.handles.get(fd, 0) + 1
         self.save(body)
 

@@ -107,15 +107,15 @@ def read_memory(thread: int, address: int, size: int) -> bytes:
     with _memory(thread, address, os.O_RDONLY) as fd:
         data = os.pread(fd, size, address)
     if len(data) < size:
-        raise OSError(errno.EFAULT, "nothing is there")
+        raise OSError(errno.EFAULT, "the address is not mapped")
     return data
 
 
 def write_memory(thread: int, address: int, data: bytes) -> None:
-    """Write `data` at `address` of a thread; raises OSError (EFAULT) where nothing is there."""
+    """Write `data` at `address` of a thread; raises OSError (EFAULT) for unmapped memory."""
     with _memory(thread, address, os.O_RDWR) as fd:
         if os.pwrite(fd, data, address) < len(data):
-            raise OSError(errno.EFAULT, "nothing is there")
+            raise OSError(errno.EFAULT, "the address is not mapped")
 
 
 @contextlib.contextmanager
@@ -131,6 +131,6 @@ def _memory(thread: int, address: int, flags: int) -> Iterator[int]:
         raise
     except OSError as error:
         # The file itself says EIO.
-        raise OSError(errno.EFAULT, "nothing is there") from error
+        raise OSError(errno.EFAULT, "the address is not mapped") from error
     finally:
         os.close(fd)

@@ -388,7 +388,7 @@ class Device:
         def find_it() -> int:
             with duplicated(pid, fd) as mine:
                 if os.readlink(f"/proc/self/fd/{mine}") != PATH:
-                    raise OSError(errno.ENXIO, "none of the remote device")
+                    raise OSError(errno.ENXIO, "not a descriptor of the remote device")
                 (handle,) = _HANDLE.unpack(fcntl.ioctl(mine, WHOSE, bytes(_HANDLE.size)))
                 return int(handle)
 

@@ -130,7 +130,7 @@ class Family:
                 raise FileExistsError(
                     errno.EEXIST,
                     f"its child {child.pid} is on node{self.places.node} as an orphan: "
-                    "move that one away first",
+                    "move the child away first",
                 )
             away.append(child)
         self._settled[parent] = asyncio.Event()

@@ -418,7 +418,7 @@ def _render(action: Callable[[], int | None]) -> Message:
 
 def _send_to(pids: list[int], sending: Sending, session: int) -> None:
     """Signal all of `pids`; as the kernel does, raise the last error only if every send fails."""
-    failed: OSError = ProcessLookupError(errno.ESRCH, "nobody is there")
+    failed: OSError = ProcessLookupError(errno.ESRCH, "no such process")
     sent = False
     for pid in pids:
         one = Sending(pid, 0, sending.number, sending.info, sending.caller)

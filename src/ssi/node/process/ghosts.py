@@ -275,7 +275,7 @@ class Ghosts:
         try:
             answer = await self._asking.ask(node, "body-list", {})
         except SsiError as error:
-            logger.warning("node%d does not say what it has of ours: %s", node, error)
+            logger.warning("node%d does not list this node's bodies: %s", node, error)
             return
         for one in wire.get_objects(answer, "bodies"):
             pid, uid = wire.get_int(one, "pid", 1, MAX_PID), wire.get_int(one, "uid", 0, MAX_UID)
@@ -299,7 +299,7 @@ class Ghosts:
             await self._launcher.start(f"ghost.{ghost.id}", program, [])
             ghost.begun = start_of(ghost.pid)
         except OSError as error:
-            logger.error("%d is a process of node%d, and here: %s", ghost.pid, ghost.node, error)
+            logger.error("no ghost for process %d of node%d: %s", ghost.pid, ghost.node, error)
             self.forget(ghost)
             return
         self.save(ghost)

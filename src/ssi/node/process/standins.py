@@ -309,7 +309,7 @@ class StandIns:
             one.client.end()
         parent, key = self.parent_of(one.above, one.devices), f"{PREFIX}{one.pid}"
         if not await self._wait_end(parent, key, within_s=END_S):
-            logger.warning("stand-in %d is killed: it does not end", one.pid)
+            logger.warning("stand-in %d does not end, and is killed", one.pid)
             _kill(parent.pid_of(key))
             if not await self._wait_end(parent, key, within_s=KILLED_S):
                 logger.error("stand-in %d cannot be killed", one.pid)
