@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * In whose name something is done.
+ * The caller's IDs, with which the porter performs a call.
  */
 #include "porter.h"
 
@@ -24,7 +24,8 @@ struct given read_given(const struct call *call)
 	return given;
 }
 
-/* The saved user ID stays root's: no user can signal what is done in his name. Root may do all anyway. */
+/* The saved user ID stays root's, so the user cannot signal the process that acts for the user. A
+ * caller that is root needs no change of IDs. */
 bool become(const struct given *given)
 {
 	const struct frame_caller *caller = &given->caller;

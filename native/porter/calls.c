@@ -2,8 +2,8 @@
 /*
  * Calls that other nodes make on this node's objects.
  *
- * Each is done once. Its answer is remembered until the asker says that it has arrived: a porter that comes
- * after one that was killed, and a line that comes after one that broke, ask again.
+ * The porter performs each call once, and remembers the answer until the caller confirms receipt:
+ * the calling porter repeats its calls after a restart and after a broken line.
  */
 #include "calls.h"
 
@@ -29,7 +29,7 @@ int given_fd = -1;
 
 static uint64_t last_end;
 
-/* What is numbered from here on has no number that something had in a porter before this one. */
+/* Starts the numbers of ends and snapshots above all numbers that an earlier porter used. */
 void begin_calls(void)
 {
 	struct timespec now = { 0 };
@@ -50,7 +50,7 @@ uint64_t make_number(int bits)
 
 /* -- ends --------------------------------------------------------------------------------------- */
 
-/* What a ghost has open is the daemon's own affair. */
+/* Skips the descriptors of ghosts, which ssid tracks itself. */
 void tell_end(enum frame_type type, const struct end *end, int fd)
 {
 	const struct frame head = {
@@ -177,7 +177,7 @@ static void send_answer(const struct call *call, const void *data, size_t kept)
 		answer_peer(call->head.owner, &head, data);
 }
 
-/* An open that failed has left nothing; and what the daemon says of ghosts it may say again. */
+/* A failed open leaves no state, and ssid may safely repeat its calls about ghosts. */
 bool is_remembered(const struct call *call)
 {
 	if (is_holder || is_repeatable(call->head.operation) || call->head.flags & FLAG_FORGOTTEN)
@@ -198,7 +198,7 @@ void tell_answer(struct call *call, const void *data, size_t kept)
 		note_copied(call->head.kind, call->object);
 	call->state = CALL_ANSWERED;
 	send_answer(call, data, kept);
-	/* If this node has asked it has said already that the answer has arrived. */
+	/* If this node is the caller, its DONE has already arrived. */
 	if (call->state == CALL_GONE)
 		return;
 	if (!is_remembered(call))
@@ -238,7 +238,7 @@ void answer_part(const struct call *call)
 		answer_peer(call->head.owner, &head, NULL);
 }
 
-/* Who uses an end knows that it is open: what OPEN was answered need not be remembered any more. */
+/* A caller that uses an end has received the answer to OPEN, so the porter forgets that answer. */
 static void note_used(struct end *end)
 {
 	struct call *call = calls;
@@ -284,7 +284,7 @@ static void attempt(struct call *call)
 	else if (call->end || kind->has_no_owners ||
 		 (!call->head.end && (operation == OPERATION_OPEN || kind->describe)))
 		kind->attempt(call);
-	else	/* a porter before this one had it */
+	else	/* an earlier porter had the end */
 		answer(call, operation == OPERATION_CLOSE ? 0 : -EIO, NULL, 0);
 }
 
@@ -326,7 +326,7 @@ void cancel_call(const struct frame *head)
 
 	if (!call || call->state != CALL_WAITS)
 		return;
-	/* A worker or holder may have got what it waits for: then that is the answer. */
+	/* A worker or holder may have finished already: then its result is the answer. */
 	call->cancelled = true;
 	if (call->end && call->end->holder) {
 		struct frame cancel = call->head;
@@ -411,7 +411,7 @@ void await_calls(void)
 
 		if (call->state != CALL_WAITS)
 			continue;
-		/* The signal comes to nothing if the other one's system call has not begun. */
+		/* The signal has no effect before the child has entered its system call. */
 		if (call->cancelled && other) {
 			(void)kill(other, SIGUSR1);
 			await_time(AGAIN_MS);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the parts share that do calls of other nodes: calls.c, workers.c and kept.c.
+ * Declarations for the files that serve the calls of other nodes: calls.c, workers.c and kept.c.
  */
 #ifndef SSI_CALLS_H
 #define SSI_CALLS_H
@@ -10,17 +10,17 @@
 /* -- calls.c ------------------------------------------------------------------------------------- */
 
 extern const struct kind *const kinds[KINDS];
-extern struct call *calls;	/* the oldest first: who has waited longest is served first */
+extern struct call *calls;	/* oldest first, the order in which the porter serves them */
 extern struct end *ends;
 
 struct call *find_call(const struct frame *head);
-/* Adds a copy. */
+/* Adds a copy of `like` to the calls. */
 struct call *add_call(struct call like);
-/* Whether who asks may ask again for its answer. */
+/* Whether the porter remembers the answer, so that the caller may repeat the call. */
 bool is_remembered(const struct call *call);
-/* What came with the frame is there only while that is heard. */
+/* Copies `data` into the call: a frame's data is valid only while the porter handles the frame. */
 void keep_data(struct call *call, const void *data);
-/* `kept`: so many bytes of `saved` go along. */
+/* Sends the answer, followed by `kept` bytes of the snapshot in `saved`. */
 void tell_answer(struct call *call, const void *data, size_t kept);
 
 /* -- workers.c ----------------------------------------------------------------------------------- */
@@ -32,9 +32,9 @@ void hear_holder(void *what, short events);
 /* -- objects that outlive this node: kept.c ------------------------------------------------------- */
 
 void tell_removal(const struct call *call);
-/* Has an object made anew that a dead node had. */
+/* Recreates an object of a dead node. */
 void restore_object(struct call *call);
-/* Answers what has been done to such objects in this turn, with what they are now. */
+/* Answers the calls on such objects that finished in this turn, with the objects' snapshots. */
 void tell_done(void);
 
 #endif

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What goes through connections by named Unix sockets: between the local socket and the line to the other porter.
- * A child, the opener, opens files that are passed on; streams stay, and become devices for the node that they are
- * told to (device.c).
+ * The data of connections by named Unix sockets, between the local socket and the line to the other
+ * porter. A child, the opener, opens files that are passed on. Streams stay on their node, and
+ * become devices for the receiving node (device.c).
  */
 #include "links.h"
 
@@ -10,9 +10,9 @@
 
 enum {
 	PIECE = 64 * 1024,		/* bytes of a stream that go at once */
-	MOST_MESSAGE = 448 * 1024,	/* what a socket's buffer may hold at most */
+	MOST_MESSAGE = 448 * 1024,	/* the capacity of a socket's buffer */
 	MOST_PASSES = 8,		/* for one link, before others have their turn */
-	OWNERS_NODE = 0xff,		/* in what the daemon calls a node */
+	OWNERS_NODE = 0xff,		/* the bits of an owner that are the node's number */
 };
 
 enum step { GOES_ON, WAITS, ENDS };
@@ -35,7 +35,7 @@ void close_files(struct buffer *files, size_t count)
 	consume(files, count * sizeof(*fds));
 }
 
-/* Of data in a frame. */
+/* Returns the limit for the data of one frame. */
 static size_t most_of(const struct link *link)
 {
 	return link->type == SOCK_STREAM ? PIECE : MOST_MESSAGE;
@@ -69,14 +69,14 @@ static void flush(struct link *link)
 	clear(&link->out);
 }
 
-/* A descriptor that does not arrive must not be missed silently: who reads hears the end instead. */
+/* A descriptor must not get lost silently: the reader gets end of file instead. */
 static void give_up(struct link *link, const char *what, int error)
 {
 	(void)fprintf(stderr, "porter: a descriptor that was to be passed on: %s: %s\n", what, strerror(error));
 	begin_closing(link);
 }
 
-/* Puts what is told of the last files before the message that is in `out`. */
+/* Inserts the descriptions of the last `count` files before the message in `out`. */
 static bool tell_files(struct link *link, const int *fds, size_t count)
 {
 	const uint64_t first = link->first + count_files(&link->held) - count;
@@ -99,11 +99,11 @@ static bool tell_files(struct link *link, const int *fds, size_t count)
 	return is_told;
 }
 
-/* Takes what comes with a message, which is in `out`. */
+/* Takes the credentials and descriptors of the message in `out`. */
 static void take_rights(struct link *link, struct msghdr *message)
 {
 	const bool is_cut = message->msg_flags & MSG_CTRUNC;
-	/* Anybody may send to a socket whose name he has seen: only what is of the client's user counts. */
+	/* Any process that knows the socket's name may send: only the client's user counts. */
 	bool is_theirs = link->type == SOCK_DGRAM;
 	struct ucred sender;
 	int fds[MOST_FILES];
@@ -131,7 +131,7 @@ static void take_rights(struct link *link, struct msghdr *message)
 	}
 }
 
-/* Takes what the local one has said, one piece at a time; returns whether there was something. */
+/* Reads one piece from the local socket; returns whether the link made progress. */
 static bool fill_out(struct link *link)
 {
 	union {
@@ -193,14 +193,14 @@ static void end_opener(void)
 	(void)kill(opener_pid, SIGKILL);
 }
 
-/* Has the file opened that is told of first in `in`. */
+/* Asks the opener for the file announced first in `in`. */
 static bool send_to_opener(const struct link *link)
 {
 	const unsigned char *told = begin_of(&link->in) + sizeof(struct unix_frame);
 	struct unix_frame frame;
 
 	memcpy(&frame, begin_of(&link->in), sizeof(frame));
-	/* The one that there was may have been killed. */
+	/* The previous opener may have been killed. */
 	for (int i = 0; i < 2; i++) {
 		if (opener < 0)
 			opener_pid = begin_child(be_opener, porter_root, &opener);
@@ -211,7 +211,7 @@ static bool send_to_opener(const struct link *link)
 	return false;
 }
 
-/* It opens one after the other. */
+/* The opener opens one file at a time. */
 static void ask_opener(void)
 {
 	for (struct link *link = next_link(NULL); link && !opener_is_asked; link = next_link(link)) {
@@ -224,7 +224,7 @@ static void ask_opener(void)
 	}
 }
 
-/* Takes what has been opened; if the opener has died, what was asked for last is given up. */
+/* Receives an opened file; gives up the pending request if the opener has died. */
 static void hear_opener(void *what, short events)
 {
 	struct link *link = next_link(NULL);
@@ -234,14 +234,14 @@ static void hear_opener(void *what, short events)
 
 	(void)what;
 	(void)events;
-	/* It is another one, which has been begun meanwhile. */
+	/* A new opener has been started since poll(). */
 	if (got < 0)
 		return;
 	if (!got)
 		end_opener();
 	else
 		error = opened.result ? (int)-opened.result : fd < 0 ? EMFILE : 0;
-	/* It may have ended meanwhile. */
+	/* The link may have ended meanwhile. */
 	while (link && link->opens != OPENING)
 		link = next_link(link);
 	opener_is_asked = false;
@@ -270,7 +270,7 @@ void await_opener(void)
 		await(opener, POLLIN, hear_opener, NULL);
 }
 
-/* Begins with a file, if all that is told of it has come. */
+/* Starts to open a file once its whole description has arrived. */
 static enum step begin_file(struct link *link, const struct unix_frame *frame)
 {
 	unsigned char *told = link->in.data + link->in.begin + sizeof(*frame);
@@ -306,8 +306,8 @@ static bool fill_in(struct link *link)
 	return true;
 }
 
-/* Gives the first `size` bytes of data to the local one, with the files that have come for them; returns how many
- * are done with. */
+/* Sends the first `size` bytes of data, with their files, to the local socket; returns the number
+ * of bytes consumed. */
 static size_t give(struct link *link, size_t size)
 {
 	union {
@@ -332,7 +332,7 @@ static size_t give(struct link *link, size_t size)
 		return size;
 	if (sent >= 0)
 		return (size_t)sent;
-	/* It takes no descriptors. */
+	/* The receiver accepts no descriptors. */
 	if (error == EPERM && files) {
 		give_up(link, "given", error);
 		return size;
@@ -350,7 +350,7 @@ static enum step give_data(struct link *link, struct unix_frame frame)
 
 	if (frame.length > most_of(link))
 		return ENDS;
-	/* A message, and what came with files, arrives in one piece, as it was sent. */
+	/* A message, or data that carries files, must arrive in one piece, as sent. */
 	if (size < frame.length && (!size || link->type != SOCK_STREAM || length_of(&link->come)))
 		return WAITS;
 	done = give(link, size);
@@ -367,7 +367,7 @@ static enum step give_data(struct link *link, struct unix_frame frame)
 	return GOES_ON;
 }
 
-/* Does what the first frame says. */
+/* Handles the first frame in `in`. */
 static enum step obey_frame(struct link *link, struct unix_frame frame)
 {
 	switch (frame.kind) {
@@ -395,7 +395,7 @@ static enum step obey_frame(struct link *link, struct unix_frame frame)
 	return GOES_ON;
 }
 
-/* Does what has come; returns false if the link is at an end. */
+/* Handles the received frames; returns false if the link has ended. */
 static bool deliver(struct link *link)
 {
 	enum step step = GOES_ON;
@@ -418,7 +418,7 @@ static bool is_over(struct link *link)
 	return link->local_ended && !length_of(&link->out) && poll_now(link->local, 0) & POLLHUP;
 }
 
-/* Nobody is left here: what comes is thrown away, until the other side has ended it. */
+/* The local socket is closed: discards incoming data until the other porter closes the line. */
 static void finish(struct link *link)
 {
 	ssize_t got;

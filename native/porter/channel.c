@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What this node's processes do to objects of other nodes: requests of the kernel, by the channel of /dev/ssi.
+ * Operations of this node's processes on foreign objects: the kernel's requests on the channel of
+ * /dev/ssi.
  *
- * A handle that leads to an object is the porter's own affair; all else the daemon decides. The launcher keeps
- * the channel: if this porter is killed, the kernel repeats to the next one what has no answer.
+ * The porter serves the handles that lead to an object; ssid decides all other requests. The
+ * launcher keeps the channel open: if this porter is killed, the kernel repeats the unanswered
+ * requests to the next porter.
  */
 #include "requests.h"
 #include "controls.h"
@@ -14,12 +16,12 @@
 #include <sys/uio.h>
 
 #define RESENT ((uint64_t)1 << 63)	/* set in the number of a request that the kernel repeats */
-#define WHOSE 0x80085301		/* an ioctl of the daemon's own: which handle is it? */
+#define WHOSE 0x80085301		/* ssid's own ioctl: returns a descriptor's handle */
 #define POLLED "/run/ssi/porter.polled"
 #define NOTIFY_RESEND 7
 
 enum {
-	ERESTARTSYS = 512,	/* the kernel makes EINTR of it, or begins anew */
+	ERESTARTSYS = 512,	/* the kernel returns EINTR or restarts the call */
 	MOST_POLLED = 16384,
 	MOST_TAKEN = 16,	/* requests in a turn of the loop */
 	MOST_REQUEST = FRAME_MOST_DATA,
@@ -39,8 +41,8 @@ bool has_channel(void)
 /* -- answers for the kernel ----------------------------------------------------------------------- */
 
 /*
- * The device looks up each page of memory that it reads or writes by itself, which takes longer than to copy it
- * twice. So what is large goes through a pipe.
+ * The device looks up each page of a read or write separately, which takes longer than copying the
+ * page twice. So large data goes through a pipe.
  */
 static void make_pipe(int pair[2])
 {
@@ -70,7 +72,7 @@ static ssize_t read_channel(void *place)
 
 static void write_channel(const struct iovec *parts, int count, size_t size)
 {
-	/* If that fails the caller has been killed. */
+	/* The write fails if the caller has been killed. */
 	if (size < LARGE)
 		(void)!writev(channel, parts, count);
 	else if (writev(told[1], parts, count) == (ssize_t)size &&
@@ -106,7 +108,8 @@ static void wake_poller(uint64_t polled)
 	(void)!write(channel, &said, sizeof(said));
 }
 
-/* Somebody sleeps in poll() until this is told: the next porter does, if this one is killed. NULL: all are taken. */
+/* Records a poll handle whose process sleeps in poll(): if this porter is killed, the next porter
+ * wakes the process. NULL: the table is full. */
 static uint64_t *note_polled(uint64_t polled)
 {
 	uint64_t *place = all_polled;
@@ -129,7 +132,7 @@ static void begin_polled(void)
 	}
 }
 
-/* How much the kernel is told before the data: the result comes first there. */
+/* Returns the size of the reply's header, which precedes the data and begins with the result. */
 static size_t size_of_head(uint32_t operation)
 {
 	switch (operation) {
@@ -163,7 +166,7 @@ void answer_kernel(const struct request *request, int64_t result, const void *da
 
 /* -- requests -------------------------------------------------------------------------------------- */
 
-/* A large one stays where it was read: another takes its place. */
+/* A large request keeps its read buffer, and the porter allocates a new spare. */
 static struct request *add_request(enum request_state state, const void *data, size_t length)
 {
 	struct request *request = spare;
@@ -193,7 +196,7 @@ static void tell_interrupt(const struct request *request)
 	tell_daemon(&head, &interrupt);
 }
 
-/* Who writes more hears how much has been written. */
+/* Truncates a write to the limit of ssid's packets: the caller sees a short write. */
 static void limit_request(struct request *request)
 {
 	struct fuse_in_header *in = (void *)request->packet;
@@ -236,7 +239,7 @@ void take_reply(const struct frame *head, const void *data)
 	}
 }
 
-/* Whether a request is done to an open file, whose handle comes first then. */
+/* Whether a request addresses an open file; its body then begins with the handle. */
 static bool has_handle(const struct fuse_in_header *in)
 {
 	switch (in->opcode) {
@@ -269,7 +272,7 @@ static void decide(const struct fuse_in_header *in)
 	tell_request(request);
 }
 
-/* Answers at once if there is no such ioctl, or if the kernel has not fetched yet what it is about. */
+/* Answers at once if the ioctl is unknown, or if the kernel has not fetched the argument yet. */
 static bool prepare_control(struct frame *head, const struct fuse_in_header *request)
 {
 	const struct fuse_ioctl_in *in = (const void *)(request + 1);
@@ -306,7 +309,7 @@ static bool prepare_control(struct frame *head, const struct fuse_in_header *req
 	return true;
 }
 
-/* What is done to a message queue has a command that nobody can give (mqueue-elsewhere.patch). */
+/* Message queue operations are ioctls that no process can issue (mqueue-elsewhere.patch). */
 static size_t prepare_queue(struct frame *head, const struct fuse_in_header *request)
 {
 	enum { SEND = 1, RECEIVE = 2, GETATTR = 3 };
@@ -340,7 +343,7 @@ static size_t prepare_queue(struct frame *head, const struct fuse_in_header *req
 	return sizeof(*request) + sizeof(*in) + sizeof(words);
 }
 
-/* Makes a call of a request; returns where its data is, or 0 if there is nothing to be asked. */
+/* Converts a request to a call; returns the offset of the data, or 0 if no call is needed. */
 static size_t prepare(struct frame *head, const struct fuse_in_header *in, const void *body)
 {
 	const struct fuse_read_in *read = body;
@@ -432,7 +435,7 @@ static void take_request(const struct fuse_in_header *in)
 	const uint64_t handle = *(const uint64_t *)(in + 1);
 	const bool is_far = has_handle(in) && kind_of(handle) != KIND_PROCESS;
 	const struct leading *leading = is_far ? find_way(handle) : NULL;
-	/* Who closes a ghost's descriptor does not wait until the daemon has noted that. */
+	/* A process that closes a ghost's descriptor does not wait for ssid to record the close. */
 	const bool closes = in->opcode == FUSE_RELEASE && !in->nodeid && kind_of(handle) == KIND_FILE;
 	const uint64_t unique = in->unique;
 
@@ -442,7 +445,7 @@ static void take_request(const struct fuse_in_header *in)
 		decide(in);
 	else if (leading)
 		ask_there(in, handle, leading);
-	else	/* it led to a node that has died */
+	else	/* the handle led to a node that has died */
 		say(in->unique, -EIO, NULL, 0, NULL, 0);
 	if (closes)
 		say(unique, 0, NULL, 0, NULL, 0);
@@ -450,7 +453,7 @@ static void take_request(const struct fuse_in_header *in)
 
 /* -- answers of other nodes ------------------------------------------------------------------------ */
 
-/* Has the kernel woken once there are events; it asks which. */
+/* Arranges to wake the poller when events occur; the kernel then polls again. */
 static void watch(const struct request *from)
 {
 	const struct fuse_poll_in *in = (const void *)(from->packet + sizeof(struct fuse_in_header));
@@ -464,7 +467,7 @@ static void watch(const struct request *from)
 		return;
 	polled = note_polled(in->kh);
 	if (!polled) {
-		/* It asks again and again, but misses nothing. */
+		/* The kernel polls in a loop, but misses no event. */
 		wake_poller(in->kh);
 		return;
 	}
@@ -505,7 +508,7 @@ static void hear_kernel(void *what, short events)
 		if (got >= (ssize_t)sizeof(struct fuse_in_header)) {
 			take_request((const void *)spare->packet);
 		} else if (got < 0 && errno != ENOENT && errno != EINTR) {
-			/* ENOENT: its caller has been killed before we came. */
+			/* ENOENT: the caller was killed before this read. */
 			if (errno != EAGAIN) {
 				perror("porter: /dev/ssi");
 				channel = -1;
@@ -522,7 +525,7 @@ void take_channel(int fd)
 	close_one(channel);
 	channel = fd;
 	(void)fcntl(fd, F_SETFL, fcntl(fd, F_GETFL) | O_NONBLOCK);
-	/* What a porter before this one had taken and not answered. */
+	/* The kernel repeats the requests that an earlier porter left unanswered. */
 	(void)!write(fd, &again, sizeof(again));
 	if (!spare) {
 		spare = new_request(MOST_REQUEST);

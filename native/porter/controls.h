@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The ioctls that a descriptor of another node knows: how much the argument points to, as most of the old
- * numbers tell no size. What takes descriptors or addresses is not among them.
+ * The ioctls that a foreign descriptor supports, with the sizes of their arguments: most of the old
+ * numbers encode no size. Ioctls that take descriptors or addresses are left out.
  */
 #ifndef SSI_CONTROLS_H
 #define SSI_CONTROLS_H
@@ -14,7 +14,7 @@
 #include <stdint.h>
 #include <sys/ioctl.h>
 
-/* Their sizes are of structures that the C library does not have. */
+/* These numbers encode the size of a structure that the C library lacks. */
 #define TCGETS2_ 0x802C542A
 #define TCSETS2_ 0x402C542B
 #define TCSETSW2_ 0x402C542C
@@ -22,8 +22,8 @@
 
 enum control_flags {
 	CONTROL_VALUE = 1,	/* the argument is a number itself */
-	CONTROL_SETS = 2,	/* of a terminal: a process of the background is stopped for it */
-	CONTROL_DEVICE = 4,	/* only of what has been opened as a device */
+	CONTROL_SETS = 2,	/* changes a terminal: a background caller is stopped */
+	CONTROL_DEVICE = 4,	/* only for an object that was opened as a device */
 	CONTROL_SESSION = 8,	/* a member of the terminal's session has to ask */
 };
 

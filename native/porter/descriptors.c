@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What is done to descriptors.
+ * Operations on descriptors.
  *
- * The porter itself does only what does not wait: to pipes and sockets. All else has a holder.
+ * The porter itself serves only pipes and sockets, without blocking. Every other object has a
+ * holder.
  */
 #include "porter.h"
 
@@ -22,19 +23,20 @@ enum {
 
 static unsigned char room[FRAME_MOST_DATA];
 
-/* The terminal of a ghost may lead to another node: there others have it. */
+/* A ghost's terminal may itself be foreign: EREMOTEIO means that the caller is in the
+ * background. */
 static int64_t failure(void)
 {
 	return is_holder && errno == EREMOTEIO ? RESULT_BACKGROUND : -errno;
 }
 
-/* Whether a call that has come to nothing waits for a better moment. */
+/* Whether a failed call should wait and retry. */
 static bool waits(const struct call *call)
 {
 	return (errno == EAGAIN || errno == EINTR) && !(call->head.flags & FLAG_NONBLOCK);
 }
 
-/* Each piece costs the way to the other node and back. So a pipe that carries much gets room for large ones. */
+/* Each piece costs a round trip, so the porter enlarges a pipe that carries much data. */
 static void count_carried(struct end *end, size_t size)
 {
 	if (end->carried < LARGE_PIPE && end->carried + size >= LARGE_PIPE)
@@ -42,7 +44,7 @@ static void count_carried(struct end *end, size_t size)
 	end->carried += size;
 }
 
-/* An open file that others have as well may be one that waits. */
+/* An open file that other processes share may be in blocking mode. */
 static ssize_t transfer(const struct call *call, int fd, void *place, size_t size)
 {
 	const bool reads = call->head.operation == OPERATION_READ;
@@ -128,7 +130,7 @@ static void attempt_watch(struct call *call, int fd)
 		wait_for(call, fd, events);
 }
 
-/* The lock is the open file's: one that a worker has waited for is there when the worker has ended. */
+/* The lock belongs to the open file, so a lock that a worker acquired outlives the worker. */
 static struct outcome lock(const struct call *call, int fd, bool waits)
 {
 	const int how = (int)call->head.value, result = flock(fd, waits ? how : how | LOCK_NB) ? -errno : 0;
@@ -188,7 +190,7 @@ void attempt_on(struct call *call, int fd)
 	answer(call, result < 0 ? -errno : result, NULL, 0);
 }
 
-/* The kernel knows both without waiting for a lock of the root, or for the daemon. */
+/* The kernel answers both queries without waiting for a lock of the root or for ssid. */
 static bool never_waits(int fd)
 {
 	int type;
@@ -208,7 +210,7 @@ struct end *adopt(struct end like)
 	return end;
 }
 
-/* The flags of a terminal that others have open, too, are theirs: it is opened once more. */
+/* Reopens a terminal: other processes share the open file, so its flags must not change. */
 int prepare_held(int fd)
 {
 	char name[32];

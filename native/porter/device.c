@@ -2,10 +2,10 @@
 /*
  * This node's devices that processes of other nodes have open.
  *
- * Each has a holder, which has opened it with the rights of who asked: a driver that waits keeps nobody else, and
- * what a driver allows only to some is allowed to the same ones. No user can send signals to holders, as only
- * their effective IDs are his. A pipe or terminal that has been passed on to another node by SCM_RIGHTS is a
- * device here, too, which comes open.
+ * Each device has a holder, which opens the device with the caller's rights: a blocking driver
+ * delays no other caller, and the driver's permission checks apply to the right user. No user can
+ * signal a holder, as only its effective IDs are the user's. A pipe or terminal that was passed to
+ * another node by SCM_RIGHTS counts as a device too, and is already open.
  */
 #include "porter.h"
 
@@ -16,7 +16,7 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 
-/* Returns a file below the userland's /dev that can be asked what it is; -1 and errno. */
+/* Returns an O_PATH descriptor for a file below the userland's /dev; -1 and errno. */
 static int find_device(int folder, const char *path)
 {
 	const struct open_how how = {
@@ -39,7 +39,7 @@ static int open_found(int found, int flags)
 		return -1;
 	}
 	(void)snprintf(name, sizeof(name), "/proc/self/fd/%d", found);
-	/* It never becomes anybody's terminal. */
+	/* The device never becomes a controlling terminal. */
 	return open(name, flags | O_CLOEXEC | O_NOCTTY);
 }
 
@@ -56,7 +56,7 @@ static int64_t open_device(struct call *call)
 	(void)snprintf(path, sizeof(path), "%.*s", (int)given.length, (const char *)given.data);
 	if (!open_folders(&devices, &folder, 1) || !become(&given))
 		return -errno;
-	/* Last: it is cleared when a process changes whose it is. */
+	/* Set last: the kernel clears this signal when a process changes its IDs. */
 	(void)prctl(PR_SET_PDEATHSIG, SIGKILL);
 	found = find_device(folder, path);
 	fd = found < 0 ? -1 : open_found(found, (int)call->head.value);
@@ -67,7 +67,7 @@ static int64_t open_device(struct call *call)
 	call->end->fd = fd;
 	has_offsets = lseek(fd, 0, SEEK_CUR) >= 0;
 	call->value = !has_offsets;
-	/* Who waits does so where he can be told to stop. */
+	/* A call waits in the holder's loop, where a CANCEL can end the wait. */
 	(void)fcntl(fd, F_SETFL, fcntl(fd, F_GETFL) | O_NONBLOCK);
 	return 0;
 }

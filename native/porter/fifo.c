@@ -7,7 +7,7 @@
  */
 #include "porter.h"
 
-/* While both sides exist, none is waited for; and a reader is one that has seen a writer. */
+/* While both sides are open, open() does not block, and a new reader has seen a writer. */
 static int open_standing(int root, const struct file_name *name, int flags)
 {
 	const int both = open_name(root, name, O_RDWR | O_NONBLOCK);
@@ -20,7 +20,7 @@ static int open_standing(int root, const struct file_name *name, int flags)
 	return fd;
 }
 
-/* Opens it in a process of its own, as that may take for ever. */
+/* Opens the FIFO in a worker, as the open may block for ever. */
 static struct outcome open_fifo(const struct call *call, int root, bool waits)
 {
 	struct file_name name;

@@ -2,8 +2,8 @@
 /*
  * Descriptors of ghosts, which processes on other nodes use.
  *
- * The daemon tells which process a ghost is. The porter has a duplicate of each descriptor from its first use on,
- * so that the ghost is not woken for it, and until the daemon says that nobody uses it any more.
+ * ssid tells the porter each ghost's PID. The porter duplicates a descriptor on first use, so that
+ * calls do not wake the ghost, and keeps the duplicate until ssid reports the descriptor unused.
  */
 #include "porter.h"
 
@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <termios.h>
 
-enum { MOST_HELD = 64 };	/* above are a ghost's own (../onnode.c) */
+enum { MOST_HELD = 64 };	/* higher descriptors are the ghost's own (../onnode.c) */
 
 static uint64_t ghost_of(uint64_t number)
 {
@@ -26,14 +26,15 @@ static bool is_listed(uint32_t number, const unsigned char *list, size_t length)
 	return false;
 }
 
-/* Another process may have become it, which has the same open files: all, or those that are listed. */
+/* Another process may have become the ghost, with all of the open files or only the listed
+ * files. */
 static void set_ghost(struct call *call)
 {
 	const uint64_t last = ghost_of(call->head.end), first = last - FRAME_GHOST;
 	const pid_t pid = (pid_t)call->head.value;
 	struct end *before = call->end;
 
-	/* Who closes it answers all that is under way for it. */
+	/* close_end() would answer this call along with the end's other pending calls. */
 	call->end = NULL;
 	for (uint32_t number = 0; call->length && number < MOST_HELD; number++)
 		if (!is_listed(number, call->data, call->length))
@@ -58,7 +59,7 @@ static void forget(struct call *call)
 		attempt_all(KIND_FILE, first, last);
 }
 
-/* Whether the terminal of a ghost is in the hands of others. */
+/* Whether the ghost is in the background of its terminal. */
 static bool in_background(const struct end *end)
 {
 	const char *stat;
@@ -89,7 +90,7 @@ static bool is_refused(const struct call *call)
 	return call->head.operation == OPERATION_READ && in_background(call->end);
 }
 
-/* Returns whether there is one to be used now. */
+/* Duplicates the ghost's descriptor; returns whether the call now has an end. */
 static bool fetch(struct call *call)
 {
 	const struct end *ghost = find_end(KIND_FILE, 0, ghost_of(call->head.end));
@@ -101,7 +102,7 @@ static bool fetch(struct call *call)
 		return false;
 	}
 	fd = ghost->fd < 0 ? -1 : pidfd_getfd(ghost->fd, number, 0);
-	/* It is about to be there, or the daemon is about to hear of its end. */
+	/* The ghost is about to start, or ssid is about to learn of its exit. */
 	if (fd < 0 && (ghost->fd < 0 || errno == ESRCH))
 		return false;
 	if (fd >= 0)

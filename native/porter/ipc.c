@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * This node's objects of System V IPC, as processes of other nodes use them.
+ * This node's System V IPC objects, as processes of other nodes use them.
  *
- * The porter makes the system call with the caller's IDs; a worker does what has to wait. A process that uses
- * SEM_UNDO has a holder, whose undo it is: when the holder ends the kernel does that.
+ * The porter makes the system call with the caller's IDs; a worker makes the calls that block. A
+ * process that uses SEM_UNDO has a holder, which owns the adjustments: the kernel applies them when
+ * the holder exits.
  */
 #include "porter.h"
 
@@ -16,11 +17,11 @@
 enum {
 	MOST_TEXT = 64 * 1024,
 	SHORT_TEXT = 256,
-	MOST_SEMAPHORES = 4000,		/* of a set that is kept */
+	MOST_SEMAPHORES = 4000,		/* of a set in a snapshot */
 	GET_UNDO = 21,			/* image/kernel/patches/sem-undo-sums.patch */
 };
 
-/* What of a set's values would be undone if a process ended. */
+/* The SEM_UNDO adjustments of one process for one set. */
 struct adjustment {
 	struct adjustment *next;
 	int id;
@@ -28,7 +29,7 @@ struct adjustment {
 	int32_t values[];
 };
 
-/* What is said of an object behind its head: this; then messages or values; then answers. */
+/* A snapshot after its header: this structure, then messages or values, then answers. */
 struct about {
 	int32_t key;
 	uint32_t mode, uid, gid, cuid, cgid;
@@ -43,16 +44,16 @@ struct message {
 
 struct value {
 	int32_t value;
-	int32_t undo;		/* what this node's own processes would add if they ended */
+	int32_t undo;		/* the sum of the adjustments of this node's own processes */
 };
 
-/* So many values follow. */
+/* One adjustment for each semaphore follows. */
 struct undo {
 	uint32_t owner, pid;
 };
 
 static union {
-	struct ipc64_perm permissions;	/* of a set, a queue and memory: they begin with these */
+	struct ipc64_perm permissions;	/* the first member of `set`, `queue` and `memory` */
 	struct {
 		long type;
 		unsigned char text[MOST_TEXT];
@@ -63,7 +64,7 @@ static union {
 	uint16_t values[MOST_TEXT / sizeof(uint16_t)];
 } outcome;
 
-/* As `end` in a frame. */
+/* `object` is encoded like a frame's `end`. */
 static uint32_t kind_of(uint64_t object)
 {
 	return (uint32_t)(object >> 32);
@@ -121,7 +122,7 @@ static size_t count_semaphores(int id)
 	return syscall(SYS_semctl, id, 0, IPC_STAT, &about) ? 0 : about.sem_nsems;
 }
 
-/* What a command's pointer leads to is in `outcome`, which has room for all. */
+/* The command's buffer is `outcome`, which is large enough for every command. */
 static int64_t control(const struct frame *head, const void *data, size_t length)
 {
 	const bool is_set = kind_of(head->end) == IPC_SEMAPHORES;
@@ -177,7 +178,7 @@ static size_t size_of_outcome(const struct frame *head, int64_t result)
 	       kind_of(head->end) == IPC_QUEUE ? sizeof(outcome.queue) : sizeof(outcome.memory);
 }
 
-/* -- what is done ------------------------------------------------------------------------------- */
+/* -- operations -------------------------------------------------------------------------------- */
 
 bool have_flag(const unsigned char *operations, size_t length, int flag, bool all)
 {
@@ -198,7 +199,7 @@ static bool has_flag(const struct call *call, int flag, bool all)
 	return call->head.operation == OPERATION_SEMOP && given.data && have_flag(given.data, given.length, flag, all);
 }
 
-/* Whether it has not been done only because nobody has waited. */
+/* Whether the call failed only because the porter did not wait. */
 static bool would_wait(const struct call *call, int64_t result)
 {
 	const struct frame *head = &call->head;
@@ -231,7 +232,7 @@ static bool changes(const struct frame *head)
 	}
 }
 
-/* Does it with the caller's IDs. */
+/* Performs the call with the caller's IDs. */
 static struct outcome perform(const struct call *call, int fd, bool waits)
 {
 	const struct given given = read_given(call);
@@ -252,7 +253,7 @@ static void remove_object(struct call *call)
 	call->object = call->head.end;
 	call->removes = true;
 	call->remover = read_given(call).caller.pid;
-	/* Its key. */
+	/* The object's key. */
 	call->value = control_object(call->object, IPC_STAT, 0, &outcome) ? 0 : (uint32_t)outcome.permissions.key;
 	do_or_wait(call, perform, -1);
 }
@@ -281,7 +282,7 @@ static void end_process(struct call *call)
 		close_end(end);
 }
 
-/* -- what is to be undone ----------------------------------------------------------------------- */
+/* -- SEM_UNDO adjustments ---------------------------------------------------------------------- */
 
 static void forget_adjustments(struct end *end)
 {
@@ -292,7 +293,7 @@ static void forget_adjustments(struct end *end)
 	end->more = NULL;
 }
 
-/* Returns what a process would undo of a set; NULL: nothing. */
+/* Returns a process's adjustments for a set, or NULL. */
 static struct adjustment *find_adjustment(const struct end *end, int id)
 {
 	struct adjustment *one = end->more;
@@ -333,7 +334,7 @@ static void note_undo(const struct call *call)
 	}
 }
 
-/* As the kernel does when a value is set, or all are: nothing of it is undone any more. */
+/* Clears the adjustments after SETVAL or SETALL, as the kernel does. */
 static void forget_undo(const struct frame *head)
 {
 	for (const struct end *end = next_end(NULL, KIND_IPC); end; end = next_end(end, KIND_IPC)) {
@@ -358,7 +359,7 @@ static void note(struct call *call)
 		forget_undo(head);
 }
 
-/* -- what objects are --------------------------------------------------------------------------- */
+/* -- snapshots --------------------------------------------------------------------------------- */
 
 static void set_permissions(struct about *about, const struct ipc64_perm *from)
 {
@@ -370,7 +371,7 @@ static void set_permissions(struct about *about, const struct ipc64_perm *from)
 	about->cgid = from->cgid;
 }
 
-/* The kernel first copies as much from here as there is room. */
+/* Tries a short buffer first: with MSG_COPY the kernel begins by copying in the whole buffer. */
 static long copy_message(int id, long place)
 {
 	const long got = syscall(SYS_msgrcv, id, &outcome, (size_t)SHORT_TEXT, place, IPC_NOWAIT | MSG_COPY);
@@ -393,7 +394,7 @@ static bool save_messages(int id, uint32_t *count)
 	}
 }
 
-/* One by one: if this node's own processes were at it meanwhile, again. */
+/* Copies the messages one by one, and retries if a local process changed the queue meanwhile. */
 static bool save_queue(int id, struct about *about)
 {
 	struct msqid64_ds before = { 0 }, after = { 0 };
@@ -415,7 +416,8 @@ static bool save_queue(int id, struct about *about)
 	return true;
 }
 
-/* The kernel counts what the holders of other nodes' processes would undo: that is said behind the values. */
+/* The kernel's sums include the adjustments of holders; the snapshot lists these adjustments
+ * separately, after the values. */
 static bool save_undo(int id, struct about *about, struct value *values)
 {
 	const size_t place = saved_length, size = about->count * sizeof(*values);
@@ -468,7 +470,7 @@ static enum saying describe(uint64_t object)
 	return IS_SAID;
 }
 
-/* -- made anew ---------------------------------------------------------------------------------- */
+/* -- recreating objects ------------------------------------------------------------------------ */
 
 static bool set_next(uint32_t kind, int id)
 {
@@ -500,7 +502,7 @@ static int64_t make_object(uint64_t object, const struct about *about)
 
 static bool give_permissions(uint64_t object, const struct about *about)
 {
-	/* Those of a set are at the same place. */
+	/* A set has its permissions at the same offset. */
 	outcome.queue = (struct msqid64_ds){
 		.msg_perm = { .uid = about->uid, .gid = about->gid, .mode = about->mode }, .msg_qbytes = about->room,
 	};
@@ -524,7 +526,8 @@ static bool make_messages(int id, const struct about *about, struct reader *from
 	return true;
 }
 
-/* Has its holder do again what a process would undo. The answer to who makes the set waits for that. */
+/* Makes a process's holder redo the operations behind the process's adjustments. The answer to
+ * RESTORE waits for the holder. */
 static void make_undo(int id, const struct undo *undo, const int32_t *values, uint32_t count)
 {
 	struct {
@@ -548,7 +551,8 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
 		begin_call(&head, &given, true, -1);
 }
 
-/* First as if all had ended that would undo something, and then who lives does it again. */
+/* Sets the values as if all processes with adjustments had ended, then redoes the operations of the
+ * processes on live nodes. */
 static bool make_values(int id, const struct about *about, struct reader *from)
 {
 	static int32_t sums[MOST_SEMAPHORES], values[MOST_SEMAPHORES];
@@ -582,7 +586,8 @@ static bool make_values(int id, const struct about *about, struct reader *from)
 	return true;
 }
 
-/* Returns who has something to undo in a set that is behind its values, in `outcome`. */
+/* Copies the list of processes with adjustments, which follows a set's values, to `outcome`;
+ * returns its size. */
 static size_t list_undoers(const struct about *about, struct reader from)
 {
 	struct undo *undoers = (struct undo *)(void *)&outcome;
@@ -596,7 +601,7 @@ static size_t list_undoers(const struct about *about, struct reader from)
 	return count * sizeof(*undoers);
 }
 
-/* The result is its key. It is answered once all undo is there. */
+/* The result is the object's key. The porter answers once all adjustments are restored. */
 static struct outcome restore(const struct call *call, const struct frame_kept *head, struct reader *from)
 {
 	const uint32_t kind = kind_of(head->object);

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What objects are that outlive their nodes. Each is said to the nodes that use it, along with the answers to
- * those; if its node dies an heir makes it anew, as it was said last.
+ * Snapshots of objects that outlive their nodes. The home attaches snapshots to its answers to the
+ * nodes that use the object. If the home dies, an heir recreates the object from the latest
+ * snapshot.
  */
 #include "calls.h"
 
@@ -14,7 +15,7 @@ enum {
 	SETTLE_MS = 1000,
 };
 
-/* What has been done to an object, and may not have been heard. */
+/* The answer to a finished call, which the caller may not have received. */
 struct kept_answer {
 	uint32_t owner, length;
 	uint64_t id, end;
@@ -64,7 +65,7 @@ const void *take_saved(struct reader *from, void *to, size_t length)
 	return place;
 }
 
-/* -- what an object of this node is ----------------------------------------------------------------- */
+/* -- snapshots of this node's objects ---------------------------------------------------------- */
 
 static bool is_about(const struct call *call, uint8_t kind, uint64_t object)
 {
@@ -104,7 +105,7 @@ static void restore_answers(uint8_t kind, uint64_t object, struct reader *from)
 		}), data);
 }
 
-/* Puts what it is into `saved`; returns the length, 0 if there is none. */
+/* Writes the object's snapshot to `saved`; returns the length, 0 if the object is gone. */
 static size_t describe(uint8_t kind, uint64_t object)
 {
 	enum saying said;
@@ -115,7 +116,7 @@ static size_t describe(uint8_t kind, uint64_t object)
 	if (said == IS_GONE)
 		return 0;
 	saved_head.is_whole = said == IS_SAID && save_answers(kind, object);
-	/* Of one that is too large only its head remains, with its name. */
+	/* The snapshot of an oversized object keeps only the header and the name. */
 	if (!saved_head.is_whole)
 		saved_length = sizeof(saved_head) + saved_head.name;
 	memcpy(saved, &saved_head, sizeof(saved_head));
@@ -135,7 +136,7 @@ void restore_object(struct call *call)
 	if (made.result >= 0) {
 		restore_answers(call->head.kind, head.object, &from);
 		note_copied(call->head.kind, head.object);
-		/* The answer says what it is. */
+		/* The answer carries a snapshot. */
 		call->object = head.object;
 		call->changes = true;
 	}
@@ -161,7 +162,7 @@ void end_removal(const struct frame *head)
 			call->state = CALL_DONE;
 }
 
-/* Whether a call waits in the kernel: one that was woken has something to say. */
+/* Whether a call's worker sleeps in the kernel: a woken worker has a result to report. */
 static bool is_asleep(const struct call *call)
 {
 	const char *stat = read_stat(call->worker ? call->worker : call->sleeper);
@@ -170,8 +171,8 @@ static bool is_asleep(const struct call *call)
 }
 
 /*
- * What has just been done may have let others' workers go on. They have what they have got, so the object
- * is without it: no snapshot before it is known what came of them.
+ * The last call may have unblocked the workers of other calls. The object already lacks the
+ * messages or counts that these workers took, so the snapshot must wait for their results.
  */
 static void settle(uint8_t kind, uint64_t object)
 {
@@ -217,7 +218,7 @@ void tell_done(void)
 			tell_done_to(call->head.kind, call->object);
 }
 
-/* -- objects of others ---------------------------------------------------------------------------- */
+/* -- snapshots of foreign objects -------------------------------------------------------------- */
 
 static bool is_later(const char *path, uint64_t version)
 {
@@ -235,7 +236,7 @@ void keep_object(uint32_t owner, uint8_t kind, const void *data, size_t length)
 		{ .iov_base = &owner, .iov_len = sizeof(owner) },
 		{ .iov_base = (void *)(uintptr_t)data, .iov_len = length },
 	};
-	/* Only the porter writes these files, so it need not read the version that it wrote last. */
+	/* Only the porter writes these files, so the version written last needs no read. */
 	static char last_path[64];
 	static uint64_t written;
 	struct frame_kept head;
@@ -254,9 +255,9 @@ void keep_object(uint32_t owner, uint8_t kind, const void *data, size_t length)
 		perror("porter: " FOLDER);
 }
 
-/* -- who has them --------------------------------------------------------------------------------- */
+/* -- objects of which other nodes have snapshots ----------------------------------------------- */
 
-/* The daemon has all forget an object whose node says that it is gone, if others have it. */
+/* When an object with this mark is removed, ssid makes all nodes forget their snapshots. */
 void note_copied(uint8_t kind, uint64_t object)
 {
 	static uint8_t last_kind;

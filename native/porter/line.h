@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * A line: a stream by which frames come and go. What does not go at once waits in `out`.
+ * A line: a stream that carries frames both ways. Unsent bytes wait in `out`.
  */
 #ifndef SSI_LINE_H
 #define SSI_LINE_H
@@ -11,10 +11,10 @@
 
 #include "../buffer.h"
 
-enum { LINE_PIECE = 64 * 1024 };	/* is read at once at least */
+enum { LINE_PIECE = 64 * 1024 };	/* the least room for one read */
 
 struct line {
-	int fd;		/* -1: there is none */
+	int fd;		/* -1: not connected */
 	struct buffer in, out;
 };
 
@@ -25,7 +25,7 @@ static inline void line_drop(struct line *line)
 	clear(&line->out);
 }
 
-/* That the line is broken is seen where it is read. */
+/* Ignores errors: line_hear() detects a broken line. */
 static inline void line_flush(struct line *line)
 {
 	while (length_of(&line->out) && send_piece(&line->out, line->fd) >= 0)
@@ -59,7 +59,8 @@ static inline void line_send(struct line *line, const struct frame *head, const 
 		line_add(line, head, data, gone < before ? 0 : gone - before);
 }
 
-/* Returns where more can be read: for several pieces of the largest frame without moving what there is. */
+/* Returns room for the next read. The buffer takes several pieces of the largest frame before its
+ * contents have to move. */
 static inline unsigned char *line_room(struct line *line, size_t *size)
 {
 	struct buffer *in = &line->in;
@@ -79,7 +80,7 @@ static inline unsigned char *line_room(struct line *line, size_t *size)
 	return in->data + in->end;
 }
 
-/* Does what poll() says can be done: has `take` called with each frame that has come; false if the line is at an end. */
+/* Handles the events of poll(), and calls `take` with each frame; false if the line has ended. */
 static inline bool line_hear(struct line *line, short events, void *whose,
 			     bool (*take)(void *whose, const struct frame *head, const unsigned char *data))
 {

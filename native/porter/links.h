@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Connections by named Unix sockets whose ends are on two nodes: unix.c makes them, and carried.c has what goes
- * through them.
+ * Connections by named Unix sockets whose ends are on two nodes: unix.c makes the connections, and
+ * carried.c carries their data.
  */
 #ifndef SSI_LINKS_H
 #define SSI_LINKS_H
@@ -17,7 +17,7 @@ enum link_state {
 	CONNECTED = 1,	/* waits for its line */
 	AWAITED = 2,	/* the client is to come */
 	CARRIED = 3,
-	CLOSING = 4,	/* all has been said; the other side is to have read it */
+	CLOSING = 4,	/* the last frame is queued; waits until the other porter has read all */
 };
 
 struct link {
@@ -27,35 +27,35 @@ struct link {
 	enum link_state state;
 	int local, line;
 	struct unix_client client;
-	int process;		/* of datagrams: the client, who may send for as long as he lives */
+	int process;		/* of datagrams: a pidfd of the client, which may send until its exit */
 	unsigned int ticks;
 	struct buffer in, out;	/* from the line, and to it */
-	struct buffer held;	/* files that have been told of; the oldest first. -1 is one that was taken */
-	uint64_t first;		/* the number of the first of these; they are counted */
-	struct buffer come;	/* files that go with what comes next */
-	uint32_t opened;	/* of those that have come, and the other side does not know yet */
-	enum { OPENS_NONE, TO_OPEN, OPENING } opens;	/* a file that is told of first in `in` */
+	struct buffer held;	/* files announced to the other porter, oldest first; -1: taken */
+	uint64_t first;		/* the number of the first held file; the rest count up */
+	struct buffer come;	/* received files that go with the next data */
+	uint32_t opened;	/* files opened here and not yet reported to the other porter */
+	enum { OPENS_NONE, TO_OPEN, OPENING } opens;	/* the file announced first in `in` */
 	bool in_waits;		/* for room in the local socket */
-	bool in_broken;		/* nobody takes what comes */
-	bool local_ended;	/* nothing more is read from it */
-	bool line_ended;	/* nothing more comes from there */
-	bool line_mute;		/* nothing more goes there */
-	bool finishes;		/* of datagrams: nobody sends any more */
+	bool in_broken;		/* the local socket accepts no more data */
+	bool local_ended;	/* the porter reads no more from the local socket */
+	bool line_ended;	/* the line delivers no more data */
+	bool line_mute;		/* the line accepts no more data */
+	bool finishes;		/* of datagrams: the client sends no more */
 };
 
 /* -- unix.c ------------------------------------------------------------------------------------- */
 
-/* Returns the next one, or the first. */
+/* Returns the link after `before`, or the first link. */
 struct link *next_link(const struct link *before);
 
 /* -- carried.c ---------------------------------------------------------------------------------- */
 
-/* Does what can be done now; it may be gone then. */
+/* Carries as much data as possible without waiting; may close the link. */
 void run_link(struct link *link);
-/* The local socket is closed, or as good as that. */
+/* Starts to close a link whose local socket is closed or unusable. */
 void begin_closing(struct link *link);
 size_t count_files(const struct buffer *files);
-/* Closes the first ones. */
+/* Closes the first `count` files. */
 void close_files(struct buffer *files, size_t count);
 
 /* -- open files that are passed on: unixfiles.c -------------------------------------------------- */
@@ -70,10 +70,10 @@ struct unix_told {
 	char path[MOST_PATH];
 };
 
-/* Returns the size of what is to be told of an open file; 0 if it cannot be had elsewhere. `number` is what
- * it is called if it is a stream. */
+/* Describes an open file; returns the description's size, 0 if other nodes cannot open the file.
+ * `number` identifies a stream. */
 size_t describe_file(int fd, uint64_t number, struct unix_told *told);
-/* In a child: opens one file after the other, as root: who passes it on has had it opened. */
+/* In a child: opens passed files in turn, as root: the sender already had each file open. */
 void be_opener(int root);
 
 #endif

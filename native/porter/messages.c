@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Messages of sockets that carry such (../messages.h), which are read and written in pieces.
+ * Messages of message sockets (../messages.h), which callers read and write in pieces.
  */
 #include "porter.h"
 #include "../messages.h"
 
-/* What there is of a message: of one received, and of one to be sent. */
+/* The partial messages of an end, received and to be sent. */
 struct cut {
 	struct buffer in, out;
 	uint64_t given;			/* the call whose data is in `out` */
-	size_t before;			/* bytes there that came with calls before it */
+	size_t before;			/* bytes in `out` that came with earlier calls */
 };
 
 static struct cut *cut_of(struct end *end)
@@ -34,7 +34,7 @@ static void receive(struct call *call, struct cut *cut, int fd)
 	size_t size = call->head.value;
 	ssize_t got = 1;
 
-	/* The rest of a message comes alone: then who asks has it whole. */
+	/* The rest of a message goes alone, so that the caller ends up with a whole message. */
 	if (!length_of(&cut->in))
 		while (got > 0 && length_of(&cut->in) < size)
 			got = receive_message(&cut->in, fd);
@@ -50,7 +50,7 @@ static void receive(struct call *call, struct cut *cut, int fd)
 	}
 }
 
-/* What it has got of a message that is not sent then, it is given again from the beginning. */
+/* If a message stays unsent, the caller resends that message from its beginning. */
 static void send_all(struct call *call, struct cut *cut, int fd)
 {
 	size_t size;

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Lines between this porter and those of other nodes.
+ * Lines between this porter and the porters of other nodes.
  *
- * A porter opens a line to each node on which it has something to ask; answers come back by the same line.
- * Only a node that the daemon has announced is let in, and has to say what both daemons have made of the
- * cluster's key. A line that breaks is made anew until the daemon says that the node is dead.
+ * A porter opens a line to each node that it calls; answers come back on the same line. The porter
+ * accepts only a node that ssid has announced and that presents the token which both ssids derive
+ * from the cluster's key. The porter reconnects a broken line until ssid reports the node dead.
  */
 #include "porter.h"
 #include "line.h"
@@ -14,8 +14,8 @@
 #include <netinet/tcp.h>
 
 enum {
-	MOST_GUESTS = 16,	/* have not been heard yet */
-	GREET_S = 10,		/* within which they have to say which node they are */
+	MOST_GUESTS = 16,	/* connections not yet accepted */
+	GREET_S = 10,		/* the time that a connecting node has to identify itself */
 	AGAIN_MS = 20,
 	LATER_MS = 20,
 	RESERVED = 1024,	/* only root may take ports below */
@@ -24,11 +24,11 @@ enum {
 struct peer {
 	struct peer *next;
 	struct frame_peer about;
-	struct line there;	/* for what we ask */
-	struct line here;	/* for what it asks */
+	struct line there;	/* for this node's calls */
+	struct line here;	/* for the peer's calls */
 	bool wanted, connecting;
 	int64_t again_ms;	/* when a line is tried again */
-	bool is_late;		/* what waits in `there` goes with the next frame, or when nothing else happens */
+	bool is_late;		/* the frames queued in `there` go with the next frame, or when the loop is idle */
 };
 
 uint32_t own_owner;
@@ -51,7 +51,7 @@ bool is_peer(uint32_t owner)
 	return owner == own_owner || find_peer(owner);
 }
 
-/* Takes the same time for all. */
+/* Compares two tokens in constant time. */
 static bool is_same(const unsigned char *one, const unsigned char *other)
 {
 	unsigned char differing = 0;
@@ -61,7 +61,7 @@ static bool is_same(const unsigned char *one, const unsigned char *other)
 	return !differing;
 }
 
-/* A piece goes at once: what the kernel allows at first would take several ways there and back. */
+/* Lets a whole piece go at once: the kernel's initial buffers would need several round trips. */
 static void set_up(int fd)
 {
 	const int yes = 1, room = 2 * FRAME_MOST_DATA;
@@ -71,7 +71,7 @@ static void set_up(int fd)
 	(void)setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, &room, sizeof(room));
 }
 
-/* -- the lines that we open --------------------------------------------------------------------- */
+/* -- outgoing lines ---------------------------------------------------------------------------- */
 
 static void lose_line(struct peer *peer)
 {
@@ -133,9 +133,9 @@ static void hear_there(void *what, short events)
 		lose_line(peer);
 }
 
-/* -- the lines that others open ------------------------------------------------------------------ */
+/* -- incoming lines ---------------------------------------------------------------------------- */
 
-/* What they ask is theirs, whatever they say. */
+/* A call belongs to the line's peer, whatever owner the frame names. */
 static bool take_here(void *what, const struct frame *head, const unsigned char *data)
 {
 	const struct peer *peer = what;
@@ -165,7 +165,7 @@ static void hear_here(void *what, short events)
 		line_drop(&peer->here);
 }
 
-/* Hears who it is; the kernel tells of a guest when he has said so. NULL: nobody who is let in. */
+/* Reads the HELLO frame; the kernel defers accept() until data arrives. NULL: refused. */
 static struct peer *greet(int fd, const struct sockaddr_in *address)
 {
 	struct {
@@ -174,7 +174,7 @@ static struct peer *greet(int fd, const struct sockaddr_in *address)
 	} said;
 	struct peer *peer;
 
-	/* It is one segment, and the first. */
+	/* HELLO fits in the first TCP segment. */
 	if (ntohs(address->sin_port) >= RESERVED || recv(fd, &said, sizeof(said), MSG_DONTWAIT) != sizeof(said))
 		return NULL;
 	peer = find_peer(said.hello.owner);
@@ -219,7 +219,7 @@ static void listen_at(uint32_t address)
 	}
 }
 
-/* -- who they are --------------------------------------------------------------------------------- */
+/* -- the list of peers ------------------------------------------------------------------------- */
 
 static bool is_among(uint32_t owner, const struct frame_peer *list, size_t count)
 {

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * porter SOCKET ROOT USERLAND: has what nodes do to each other's objects done.
+ * porter SOCKET ROOT USERLAND: performs the calls that nodes make on each other's objects.
  *
- * There is one on each node. It has the channel of /dev/ssi, by which the kernel asks for what processes do to
- * objects of other nodes; this node's objects that others use; and lines to the other porters. The node daemon
- * decides: what is opened, by whom, where it is, and which node takes over from a dead one. The porter does
- * not need the daemon for the rest, and outlives it. It runs as root in the ramdisk's mount namespace.
+ * Each node runs one porter. The porter has the channel of /dev/ssi, on which the kernel reports
+ * operations on foreign objects; this node's objects that other nodes use; and lines to the other
+ * porters. ssid decides which process opens which object, where the object is, and which node takes
+ * over from a dead node. The porter does the rest without ssid, and outlives ssid. The porter runs
+ * as root in the ramdisk's mount namespace.
  */
 #include "porter.h"
 
@@ -19,7 +20,7 @@
 enum {
 	MOST_DESCRIPTORS = 256 * 1024,
 	ABOVE_OTHERS = 16 * 1024,
-	MOST_HEARD = 16,	/* packets of the daemon in a turn of the loop */
+	MOST_HEARD = 16,	/* packets from ssid in a turn of the loop */
 	KEPT_MEMORY = 32 * 1024 * 1024,	/* the most that malloc() takes for a limit */
 };
 
@@ -30,7 +31,7 @@ struct awaited {
 
 struct packet {
 	struct packet *next;
-	int fd;			/* goes along; -1 */
+	int fd;			/* attached to the packet, or -1 */
 	size_t length;
 	unsigned char bytes[];
 };
@@ -46,7 +47,7 @@ static void **retired;
 static size_t retired_count, retired_room;
 
 static int listener = -1, node_daemon = -1;
-static struct packet *packets, **last_packet = &packets;	/* that the daemon has not taken yet */
+static struct packet *packets, **last_packet = &packets;	/* not yet sent to ssid */
 
 /* -- the loop --------------------------------------------------------------------------------------- */
 
@@ -109,7 +110,7 @@ void retire(void *memory)
 	retired[retired_count++] = memory;
 }
 
-/* -- the node daemon -------------------------------------------------------------------------------- */
+/* -- ssid -------------------------------------------------------------------------------------- */
 
 int close_first(int fd)
 {
@@ -169,7 +170,7 @@ bool send_packet(int to, const struct frame *head, const void *data, size_t leng
 	struct msghdr message = { .msg_iov = parts, .msg_iovlen = 2 };
 
 	attach_files(&message, &control.head, &fd, fd >= 0);
-	/* That nobody is there is seen where it is heard. */
+	/* hear_packet() detects a closed connection. */
 	return sendmsg(to, &message, MSG_DONTWAIT | MSG_NOSIGNAL) >= 0 || (errno != EAGAIN && errno != EINTR);
 }
 
@@ -262,7 +263,7 @@ static void obey(const struct frame *head, const void *data, int fd)
 	close_one(fd);
 }
 
-/* Returns whether there was something. */
+/* Handles one packet; returns whether a packet was pending. */
 static bool hear_one(void)
 {
 	static struct {
@@ -289,7 +290,7 @@ static void hear_daemon(void *what, short events)
 		;
 }
 
-/* A new daemon takes the place of the one before, and is told everything. */
+/* A new ssid replaces the previous ssid, and receives the porter's state. */
 static void take_daemon(void *what, short events)
 {
 	const struct frame told = {
@@ -326,7 +327,7 @@ static bool listen_at(const char *path)
 	return !bind(listener, (const struct sockaddr *)&address, sizeof(address)) && !listen(listener, 4);
 }
 
-/* -- all of it ---------------------------------------------------------------------------------------- */
+/* -- main loop --------------------------------------------------------------------------------- */
 
 static void turn(void)
 {
@@ -338,7 +339,7 @@ static void turn(void)
 		await(listener, POLLIN, take_daemon, NULL);
 	if (!is_holder)
 		look_after_links();
-	/* First: what it says may not go at once. */
+	/* Runs first: run_calls() may queue output for which poll() has to wait. */
 	run_calls();
 	if (node_daemon >= 0)
 		await(node_daemon, packets ? POLLIN | POLLOUT : POLLIN, hear_daemon, NULL);
@@ -391,9 +392,9 @@ int main(int argc, char **argv)
 	(void)signal(SIGCHLD, SIG_IGN);
 	(void)sigaction(SIGUSR1, &waking, NULL);
 	(void)setrlimit(RLIMIT_NOFILE, &limit);
-	/* Queues that are made anew were within limits once. */
+	/* A recreated queue was within the limits on its earlier home. */
 	(void)setrlimit(RLIMIT_MSGQUEUE, &unlimited);
-	/* What is given back to the kernel is fetched again a moment later. */
+	/* malloc() keeps freed memory, which the porter needs again a moment later. */
 	(void)mallopt(M_MMAP_THRESHOLD, KEPT_MEMORY);
 	(void)mallopt(M_TRIM_THRESHOLD, KEPT_MEMORY);
 	porter_root = open(argv[2], O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -402,7 +403,7 @@ int main(int argc, char **argv)
 		return 1;
 	}
 	begin_calls();
-	/* Its text is on the root, and it must go on while that recovers. */
+	/* The porter's code is on the root, and must keep running while the root recovers. */
 	(void)mlockall(MCL_CURRENT);
 	for (;;)
 		turn();

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the parts of a porter have in common, and the headers that nearly all need: each includes this one first.
- * porter.c says what a porter is.
+ * Declarations common to the porter's files, and the headers that nearly all need: each file
+ * includes this header first. porter.c describes the porter.
  */
 #ifndef SSI_PORTER_H
 #define SSI_PORTER_H
@@ -30,7 +30,7 @@
 #define SO_PASSRIGHTS 83	/* of Linux 6.16 */
 #endif
 
-/* -- the loop and the node daemon: porter.c ----------------------------------------------------- */
+/* -- the loop and ssid: porter.c --------------------------------------------------------------- */
 
 extern int porter_root;			/* the folder where the root is mounted */
 extern const char *porter_userland;	/* the file of the userland's mount namespace */
@@ -40,15 +40,16 @@ void await(int fd, short events, void (*happen)(void *what, short events), void 
 /* Lets the loop turn again after so many milliseconds at the latest. */
 void await_time(int within_ms);
 int64_t now_ms(void);
-/* Frees memory when this turn is over: who is called in it may still look there, and a loop finds the next one. */
+/* Frees memory after this turn: until then callbacks may read the memory, and a loop over a list
+ * may follow its `next`. */
 void retire(void *memory);
-/* Returns what poll() says of a descriptor at this moment. */
+/* Returns a descriptor's current poll() events. */
 short poll_now(int fd, short events);
-/* As realloc(), but there is always memory. */
+/* As realloc(), but aborts on failure. */
 void *grow(void *place, size_t size);
-/* Returns memory with the same in it. */
+/* Returns an allocated copy of `data`. */
 void *copy_of(const void *data, size_t size);
-/* Takes something out of a list. */
+/* Removes an element from a list. */
 #define take_out(list, one) do {			\
 	typeof(one) *place_ = &(list);			\
 							\
@@ -65,34 +66,35 @@ static inline int close_one(int fd)
 	return -1;
 }
 
-/* Returns a descriptor by another number: of a process that is killed the kernel closes the highest ones first. */
+/* Moves a descriptor to a high number: the kernel closes a killed process's highest ones first. */
 int close_first(int fd);
 
 void tell_daemon(const struct frame *head, const void *data);
-/* Sends a descriptor along, if there is one, and closes it. */
+/* Attaches `fd`, unless -1, to the frame, and closes `fd`. */
 void tell_daemon_with(const struct frame *head, const void *data, int fd);
 
-/* Turns the loop for the porter, whose frames come by `line`. */
+/* Runs the loop as a holder; the porter's frames arrive on `line`. */
 _Noreturn void be_holder(int line);
 
-/* Has descriptors go along with a message; `control` has room for them. */
+/* Attaches descriptors to a message; `control` has room for them. */
 void attach_files(struct msghdr *message, struct cmsghdr *control, const void *fds, size_t number);
-/* Sends a packet, with a descriptor if `fd` is none of -1; false if there is no room for it now. */
+/* Sends a packet, with `fd` attached unless -1; false if the socket is full. */
 bool send_packet(int to, const struct frame *head, const void *data, size_t length, int fd);
-/* Hears one, with its descriptor in `fd`, or -1. Returns its size: -1 if there is none now, 0 at the end. */
+/* Receives a packet, and its descriptor or -1 in `fd`. Returns the size: -1 if no packet is
+ * pending, 0 at the end. */
 ssize_t hear_packet(int from, void *packet, size_t size, int *fd);
 
 /* -- small files: ramfiles.c -------------------------------------------------------------------------- */
 
-/* Returns `size` bytes of memory that are a file. */
+/* Maps `size` bytes of a file. */
 void *map_file(const char *path, size_t size);
 ssize_t read_file(const char *path, void *room, size_t size);
 bool write_file(const char *path, const struct iovec *parts, int count);
-/* Makes an empty one; false if there is one already. */
+/* Creates an empty file; false if the file exists. */
 bool mark_file(const char *path);
-/* Reads what the kernel says of a process as text; false if it is gone. */
+/* Reads /proc/PID/`file` as text; false if the process is gone. */
 bool read_about(pid_t pid, const char *file, char *text, size_t size);
-/* Returns its /proc/PID/stat from its state on, NULL if it is gone. */
+/* Returns /proc/PID/stat from the state field on; NULL if the process is gone. */
 const char *read_stat(pid_t pid);
 
 /* -- other porters: peers.c ---------------------------------------------------------------------- */
@@ -100,58 +102,59 @@ const char *read_stat(pid_t pid);
 extern uint32_t own_owner;
 
 void await_peers(void);
-/* Nothing has happened for a while. */
+/* Sends the frames that ask_later() deferred; the loop calls this when idle. */
 void send_late(void);
 void set_peers(const struct frame_peer *peers, size_t count);
 bool is_peer(uint32_t owner);
-/* Sends a frame about a call of ours; it is lost while there is no line: then renew_requests() is called. */
+/* Sends a frame about a call of this node. Without a line the frame is lost, and renew_requests()
+ * runs once the line is up. */
 void ask(uint32_t owner, const struct frame *head, const void *data);
-/* Sends it with the next frame that goes there. */
+/* Defers a frame until the next frame goes to `owner`. */
 void ask_later(uint32_t owner, const struct frame *head);
-/* Sends a frame about a call of theirs. */
+/* Sends a frame about a call of `owner`. */
 void answer_peer(uint32_t owner, const struct frame *head, const void *data);
 
-/* -- what this node's processes do to objects of others: channel.c ------------------------------- */
+/* -- requests of this node's processes for foreign objects: channel.c -------------------------- */
 
 bool has_channel(void);
 void take_channel(int fd);
 void await_channel(void);
 void lead(const struct frame *head);
-/* Of what leads somewhere a new daemon has told nothing yet. */
+/* Marks all leads as not yet announced by the new ssid. */
 void forget_told(void);
-/* The daemon asks. */
+/* Forwards a frame of ssid to another node. */
 void ask_for_daemon(const struct frame *head, const void *data);
 void take_reply(const struct frame *head, const void *data);
 void take_answer(uint32_t owner, const struct frame *head, const void *data);
-/* There is a line to `owner`: it is asked again. */
+/* Resends the pending requests on a new line to `owner`. */
 void renew_requests(uint32_t owner);
-/* `owner` is dead. */
+/* Fails the requests to the dead `owner`, or keeps them for an heir. */
 void lose_requests(uint32_t owner);
-/* There is a new daemon: it is asked again. */
+/* Resends the undecided requests to a new ssid. */
 void repeat_requests(void);
 
-/* -- what others do to this node's objects: calls.c ---------------------------------------------- */
+/* -- calls of other nodes on this node's objects: calls.c -------------------------------------- */
 
 /* An object that another node has open. */
 struct end {
 	struct end *next;
 	uint8_t kind;
-	uint32_t owner;		/* 0: whoever knows the number */
+	uint32_t owner;		/* 0: any node that knows the number */
 	uint64_t number;
 	int fd;			/* the object, or the line to its holder */
 	pid_t holder;
 	bool is_used;
 	size_t carried;		/* bytes */
 	pid_t ghost;		/* of a ghost's descriptor */
-	void *more;		/* what else its kind has of it */
-	size_t told;		/* so many bytes of that the daemon hears */
-	bool stirs;		/* its kind is to look at it */
+	void *more;		/* data specific to the kind */
+	size_t told;		/* ssid receives so many bytes of `more` */
+	bool stirs;		/* the kind's `run` is due */
 };
 
 enum call_state {
 	CALL_WAITS,
-	CALL_REMOVES,		/* done: the daemon has other nodes forget the object */
-	CALL_DONE,		/* its answer goes when this turn of the loop is over, with what the object is then */
+	CALL_REMOVES,		/* done: ssid makes the other nodes forget the object */
+	CALL_DONE,		/* the answer goes after this turn of the loop, with the object's snapshot */
 	CALL_ANSWERED,
 	CALL_GONE,
 };
@@ -165,63 +168,65 @@ struct call {
 	struct frame head;
 	enum call_state state;
 	bool by_daemon, cancelled;
-	const unsigned char *data;	/* what was given, and then the answer's */
+	const unsigned char *data;	/* the call's data, later the answer's */
 	size_t length;
-	unsigned char *own;	/* where `data` is, if nobody else has it */
+	unsigned char *own;	/* the buffer behind `data`, if the call owns a copy */
 	size_t written;
 	struct end *end;
-	int fd;			/* what it waits for, if it does */
+	int fd;			/* the descriptor on which the call waits, if any */
 	short events;
-	pid_t worker;		/* does it, if there is one; `fd` leads there */
-	pid_t sleeper;		/* the same, of a holder */
+	pid_t worker;		/* the child that performs the call, if any; `fd` leads to that child */
+	pid_t sleeper;		/* the worker of a holder that performs the call */
 	int64_t result;
 	uint32_t value;
-	uint64_t object;	/* that outlives this node; 0: it is about none */
-	bool changes, removes;	/* the object is another then, or none */
-	uint32_t remover;	/* the process that wants it removed */
+	uint64_t object;	/* the call's object if an heir can recreate that object, else 0 */
+	bool changes, removes;	/* the call changes or removes the object */
+	uint32_t remover;	/* the process that asked for the removal */
 };
 
-/* What has come of something that may have to wait. */
+/* The outcome of an operation that may have to wait. */
 struct outcome {
 	int64_t result;
 	uint32_t value;
 	size_t length;
 	const void *data;
-	int fd;			/* of a worker: goes along, if it is above 0 */
+	int fd;			/* of a worker: passed to the porter, if above 0 */
 	bool would_wait;	/* nothing has been done */
 };
 
-/* Does something, given whether it may wait for that. */
+/* Performs an operation; blocks only if `waits`. */
 typedef struct outcome worker_act(const struct call *call, int fd, bool waits);
 
 enum saying { IS_SAID, IS_GONE, IS_TOO_LARGE };
 
 struct kind {
-	/* Does what can be done without waiting: answers, or says what to wait for, and is called again. */
+	/* Tries a call without blocking: answers, or names an event on which to try again. */
 	void (*attempt)(struct call *call);
-	/* If a worker's answer is not the call's: it has answered, perhaps with a descriptor. */
+	/* Turns a worker's result and descriptor, if any, into the call's answer. Optional. */
 	void (*take)(struct call *call, int64_t result, int fd);
-	/* Frees what `more` of an end leads to. */
+	/* Frees the resources behind an end's `more`. */
 	void (*forget)(struct end *end);
-	/* Of ends that do something by themselves: does what can be done now, when one stirs. It may be gone then. */
+	/* For ends that work without calls: advances an end that stirs; may close the end. */
 	void (*run)(struct end *end);
-	/* Says with await_end() what it waits for. */
+	/* Registers an end's descriptors with await_end(). */
 	void (*await)(struct end *end);
-	bool has_no_owners;	/* whoever knows an end's number may use it, and `attempt` finds ends itself */
+	bool has_no_owners;	/* any node that knows an end's number may use the end, and
+				 * `attempt` finds ends itself */
 
-	/* Ends have been closed as their node is dead. */
+	/* Cleans up after the porter has closed the ends of a dead node. */
 	void (*tidy)(void);
 
-	/* If its objects outlive this node: a call has been done, and has `data` still as it was given. */
+	/* For objects that outlive this node: records a finished call, whose `data` is still the
+	 * caller's. */
 	void (*note)(struct call *call);
-	/* Says with save_name() and save() what an object is. */
+	/* Writes an object's snapshot with save_name() and save(). */
 	enum saying (*describe)(uint64_t object);
-	/* Makes an object anew of what was said of it, which it takes out of `from`. If it is there already, as a daemon
-	 * before this one has had it made, it takes out all. */
+	/* Recreates an object from its snapshot, read from `from`. Consumes all of `from` if an
+	 * earlier ssid already had the object recreated. */
 	struct outcome (*restore)(const struct call *call, const struct frame_kept *head, struct reader *from);
 };
 
-/* What a system call has returned, or the negative errno. */
+/* Returns a system call's result, or the negative errno. */
 static inline int64_t failing(long result)
 {
 	return result < 0 ? -errno : result;
@@ -230,10 +235,10 @@ static inline int64_t failing(long result)
 extern const struct kind file_kind, fifo_kind, device_kind, ipc_kind, queue_kind, relay_kind, socket_kind;
 
 void begin_calls(void);
-/* Does what follows from what has happened. */
+/* Runs the ends that stir, and sends the deferred answers. */
 void run_calls(void);
 void await_calls(void);
-/* While it is attempted for the first time `given_fd` is a descriptor that came along, or -1. */
+/* During a call's first attempt: the descriptor that came with the call, or -1. */
 extern int given_fd;
 void begin_call(const struct frame *head, const void *data, bool by_daemon, int fd);
 void cancel_call(const struct frame *head);
@@ -244,55 +249,56 @@ void tell_ends(void);
 
 void wait_for(struct call *call, int fd, short events);
 void answer(struct call *call, int64_t result, const void *data, size_t length);
-/* Tells who asks how far a write has come. */
+/* Reports the progress of a write to the caller. */
 void answer_part(const struct call *call);
-/* Attempts those again that wait for one of these ends to be there. */
+/* Retries the calls that wait for an end in this range to appear. */
 void attempt_all(uint8_t kind, uint64_t first, uint64_t last);
 
-/* Returns a number that nobody guesses, and none of 0. */
+/* Returns an unguessable number other than 0. */
 uint64_t make_number(int bits);
 struct end *find_end(uint8_t kind, uint32_t owner, uint64_t number);
-/* Returns the next one of a kind, or the first. */
+/* Returns a kind's end after `before`, or its first end. */
 struct end *next_end(const struct end *before, uint8_t kind);
-/* Adds a copy; with a new number if that is 0. */
+/* Adds a copy of `like`; assigns a new number if `like.number` is 0. */
 struct end *add_end(struct end like);
-/* Tells the daemon of an end, if that is its affair, and sends a descriptor along, if there is one. */
+/* Reports an end that concerns ssid to ssid, with `fd` attached unless -1. */
 void tell_end(enum frame_type type, const struct end *end, int fd);
-/* The end stirs when something happens to a descriptor; -1: to none. */
+/* Makes the end stir on an event of `fd`; ignores an `fd` of -1. */
 void await_end(struct end *end, int fd, short events);
 void close_end(struct end *end);
 void close_ends(uint8_t kind, uint64_t first, uint64_t last);
 
-/* -- who waits for the porter: workers.c ----------------------------------------------------------- */
+/* -- children that block in the porter's place: workers.c -------------------------------------- */
 
 extern bool is_holder;
 
-/* Does a call at once, or has a worker do it. */
+/* Performs a call at once, or in a worker if the call would block. */
 void do_or_wait(struct call *call, worker_act *act, int fd);
-/* Has a call done by a child, which may wait for ever, with a descriptor that is like `fd`. */
+/* Performs a call in a child, which may wait for ever, with a duplicate of `fd`. */
 void begin_worker(struct call *call, worker_act *act, int fd);
-/* Ends what workers do for a kind: that for an end, or (0) all. */
+/* Ends a kind's workers: for one end, or (0) for all ends. */
 void end_workers(uint8_t kind, uint64_t end);
 enum { TO_PORTER = 0 };		/* a descriptor of a child */
-/* Begins a child that does `work`, with a descriptor that is like `fd`; returns -1 if there is none. `line` leads to
- * it, or is -1. */
+/* Starts a child that runs `work` with a duplicate of `fd`; returns -1 on failure. `line` leads to
+ * the child, or is -1. */
 pid_t begin_child(void (*work)(int fd), int fd, int *line);
-/* Adds an end that a process of its own has, which begins with a duplicate of its `fd`; NULL if there is none. */
+/* Adds an end with a new holder, which gets a duplicate of `like.fd`; NULL on failure. */
 struct end *begin_holder(struct end like);
-/* Returns the ghost whose descriptor a process holds; 0 if it holds none. */
+/* Returns the ghost whose descriptor a holder has; 0 for any other process. */
 pid_t find_ghost(pid_t holder);
-/* Has a call done by the holder of its end. */
+/* Forwards a call to the holder of its end. */
 void pass_on(struct call *call);
 
 /* -- descriptors: descriptors.c ------------------------------------------------------------------- */
 
-/* Does a call to a descriptor: one that does not wait, or in its holder. */
+/* Performs a call on a descriptor: in the porter if the descriptor never blocks, else in its
+ * holder. */
 void attempt_on(struct call *call, int fd);
-/* Adds an end for an open file that others use, too. */
+/* Adds an end for an open file that other processes share. */
 struct end *adopt(struct end like);
-/* In a holder: has a descriptor that waits as little as possible; returns it. */
+/* In a holder: returns a descriptor for the same object that blocks as little as possible. */
 int prepare_held(int fd);
-/* In a holder: whether calls say where in the file. */
+/* In a holder: whether reads and writes use the call's offset. */
 extern bool has_offsets;
 
 /* -- messages: messages.c ------------------------------------------------------------------------- */
@@ -300,13 +306,13 @@ extern bool has_offsets;
 void attempt_message(struct call *call);
 void forget_messages(struct end *end);
 
-/* -- who calls: callers.c ------------------------------------------------------------------------- */
+/* -- callers' IDs: callers.c ------------------------------------------------------------------- */
 
-/* The data of a call that begins with who calls. */
+/* The data of a call that begins with the caller's IDs. */
 struct given {
 	struct frame_caller caller;
 	const void *groups;
-	const unsigned char *data;	/* what is behind them; NULL: it is not whole */
+	const unsigned char *data;	/* the data after the groups; NULL: truncated */
 	size_t length;
 };
 
@@ -319,29 +325,29 @@ void become_root(const struct given *given);
 
 /* Opens a file by its handle, given any file of the same mount. */
 int open_name(int mount, const struct file_name *name, int flags);
-/* In a child: opens folders of the userland; false and errno if one is not there. */
+/* In a child: opens folders of the userland; false and errno if a folder is missing. */
 bool open_folders(const char *const *paths, int *fds, size_t count);
 
 /* -- objects that outlive their nodes: kept.c ----------------------------------------------------- */
 
 enum { MOST_KEPT = 96 * 1024 };
 
-/* What is said of an object. */
+/* The snapshot being written. */
 extern unsigned char saved[MOST_KEPT];
 extern size_t saved_length;
 
-/* First: what it is called. */
+/* Writes the object's name, which comes first in a snapshot. */
 void save_name(const char *name);
-/* Adds to it; false if there is no room for that. */
+/* Appends to the snapshot; false if the data does not fit. */
 bool save(const void *data, size_t length);
-/* Returns the next `length` bytes, and copies them if there is a place; NULL if there are not so many. */
+/* Returns the next `length` bytes, and copies them to `to` unless NULL; NULL if fewer remain. */
 const void *take_saved(struct reader *from, void *to, size_t length);
-/* What is said from now on is later than this. */
+/* Gives all later snapshots a version above `version`. */
 void see_version(uint64_t version);
 
-/* Another node has been told what an object of this one is. */
+/* Records that another node has a snapshot of an object of this node. */
 void note_copied(uint8_t kind, uint64_t object);
-/* Keeps what an object of another node is, for its heir. */
+/* Stores the snapshot of a foreign object, for the heir. */
 void keep_object(uint32_t owner, uint8_t kind, const void *data, size_t length);
 
 /* -- System V IPC: ipc.c --------------------------------------------------------------------------- */
@@ -352,11 +358,11 @@ bool have_flag(const unsigned char *operations, size_t length, int flag, bool al
 /* -- connections by named Unix sockets: unix.c ---------------------------------------------------- */
 
 void tell_links(void);
-/* A new daemon does not know of what the one before had begun. */
+/* Drops the connections that the previous ssid left half made: a new ssid does not know them. */
 void forget_begun(void);
 void look_after_links(void);
 void await_opener(void);
-/* Returns a descriptor that a node has been told of by this number; -1 if there is none. */
+/* Returns the descriptor that the porter announced to a node under this number, or -1. */
 int take_told(uint32_t owner, uint64_t number);
 
 /* -- system calls: syscalls.c --------------------------------------------------------------------- */

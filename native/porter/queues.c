@@ -2,8 +2,9 @@
 /*
  * This node's POSIX message queues that processes of other nodes have open.
  *
- * A queue is opened and removed with the caller's IDs; after that the descriptor says what he may. A worker does
- * what has to wait. Who is to be notified of a message has a child here that is notified in his place.
+ * The porter opens and removes a queue with the caller's IDs; after the open, the descriptor limits
+ * the caller's access. A worker makes the calls that block. For mq_notify(), a child of the porter
+ * receives the notification in the caller's place.
  */
 #include "porter.h"
 
@@ -17,7 +18,7 @@
 
 enum {
 	MOST_TEXT = 32 * 1024,
-	QUEUE_BITS = 56,	/* of what a queue or an end is called */
+	QUEUE_BITS = 56,	/* of a queue's id or an end's number */
 };
 
 /* image/kernel/patches/mqueue-shared.patch */
@@ -31,7 +32,7 @@ struct mqueue_look {
 #define MQUEUE_LOOK _IOWR('q', 1, struct mqueue_look)
 #define MQUEUE_SHARE _IO('q', 2)
 
-/* One that has been opened for others, for as long as somebody can open it or has it open. */
+/* A queue opened for other nodes. The entry lasts while the queue has a name or an end. */
 struct queue {
 	struct queue *next;
 	uint64_t id, inode;
@@ -39,16 +40,16 @@ struct queue {
 	char name[NAME_MAX + 1];
 };
 
-/* What there is of an end besides its descriptor. */
+/* An end's state besides its descriptor. */
 struct opened {
 	struct queue *queue;
 	uint32_t access;
-	int line;		/* to the child that is notified in its name; -1 */
+	int line;		/* to the child that receives the end's notification, or -1 */
 	pid_t notified;
-	bool noted;		/* it has been */
+	bool noted;		/* the notification has arrived */
 };
 
-/* What is said of a queue behind its name: this; then messages and ends; then answers. */
+/* A queue's snapshot after the name: this structure, then messages and ends, then answers. */
 struct about {
 	uint32_t mode, uid, gid;
 	uint32_t most, size;	/* messages, and bytes of each */
@@ -72,7 +73,7 @@ static unsigned char text[MOST_TEXT];
 
 /* -- queues ------------------------------------------------------------------------------------- */
 
-/* By what it is called, or by its inode; 0: by the other. */
+/* Finds a queue by id or by inode; the unused argument is 0. */
 static struct queue *find_queue(uint64_t id, uint64_t inode)
 {
 	struct queue *queue = queues;
@@ -82,7 +83,7 @@ static struct queue *find_queue(uint64_t id, uint64_t inode)
 	return queue;
 }
 
-/* From now on the kernel tells of what this node's own processes do to it. */
+/* From now on the kernel reports the operations of this node's own processes on the queue. */
 static struct queue *add_queue(int fd, uint64_t id, const char *name)
 {
 	struct queue queue = { .next = queues, .id = id, .fd = fcntl(fd, F_DUPFD_CLOEXEC, 0) };
@@ -113,7 +114,8 @@ static bool is_open(const struct queue *queue)
 	return false;
 }
 
-/* Without its name and without ends it is this node's own processes', if anybody's. Returns whether it is gone. */
+/* Leaves a queue without name and ends to local processes, if any. Returns whether the porter
+ * dropped the queue. */
 static bool tidy(struct queue *queue)
 {
 	if (is_open(queue) || !is_removed(queue))
@@ -125,7 +127,7 @@ static bool tidy(struct queue *queue)
 	return true;
 }
 
-/* A node has died: what only that had open the others are to forget. */
+/* After a node's death: makes all nodes forget the unlinked queues that only that node had open. */
 static void tidy_all(void)
 {
 	for (struct queue *queue = queues; queue; queue = queue->next) {
@@ -166,7 +168,7 @@ static long open_queue_name(const char *name, uint32_t flags)
 	return syscall(SYS_mq_open, name, (flags & O_ACCMODE) | O_CLOEXEC, 0, NULL);
 }
 
-/* Opens or removes one with the caller's IDs. Names are as the kernel has them, without a slash. */
+/* Opens or removes a queue with the caller's IDs. Names are the kernel's, without a slash. */
 static int64_t do_named(const struct call *call, char name[NAME_MAX + 2])
 {
 	const struct given given = read_given(call);
@@ -204,7 +206,7 @@ static void open_queue(struct call *call)
 		result = queue ? 0 : -ENOMEM;
 	}
 	if (queue) {
-		/* As the kernel wants it (mqueue-elsewhere.patch). */
+		/* In the kernel's layout (mqueue-elsewhere.patch). */
 		const uint32_t about[] = {
 			file.st_mode, file.st_uid, file.st_gid, (uint32_t)attributes.mq_msgsize,
 		};
@@ -239,7 +241,7 @@ static void unlink_queue(struct call *call)
 
 	while (queue && (strcmp(queue->name, name) || !is_removed(queue)))
 		queue = queue->next;
-	/* Whoever has removed it hears so when all know. */
+	/* The caller receives the answer once all nodes know of the removal. */
 	call->object = queue ? queue->id : make_number(QUEUE_BITS);
 	call->removes = true;
 	call->changes = queue && !tidy(queue);
@@ -271,7 +273,8 @@ static struct outcome transfer(const struct call *call, int fd, bool waits)
 
 /* -- being notified ----------------------------------------------------------------------------- */
 
-/* Says first whether it will be, and then that it has been. Its own end is that of it. */
+/* In a child: reports the result of mq_notify(), then the notification. The registration ends with
+ * the child. */
 static void be_notified(int fd)
 {
 	struct sigevent event = { .sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGUSR2 };
@@ -292,7 +295,7 @@ static void be_notified(int fd)
 	(void)send_packet(TO_PORTER, &said, NULL, 0, -1);
 }
 
-/* Hears whether it has been; -EAGAIN: not yet. */
+/* Returns whether the notification has arrived; -EAGAIN: still pending. */
 static int64_t hear_notified(struct opened *opened)
 {
 	struct frame said;
@@ -308,12 +311,12 @@ static int64_t hear_notified(struct opened *opened)
 	return opened->noted;
 }
 
-/* Waits for the child's first word: that comes at once. */
+/* Waits for the child's first report, which comes at once. */
 static int64_t begin_notes(int fd, struct opened *opened)
 {
 	struct frame said = { 0 };
 
-	/* By another descriptor of the same queue its own process has been registered already. */
+	/* The end's process has already registered through another descriptor of the queue. */
 	if (hear_notified(opened) == -EAGAIN)
 		return -EBUSY;
 	opened->notified = begin_child(be_notified, fd, &opened->line);
@@ -338,7 +341,7 @@ static void set_notes(struct call *call)
 		return;
 	}
 	if (hear_notified(opened) == -EAGAIN) {
-		/* The kernel takes it back when the child is gone; until then it would be busy. */
+		/* mq_notify() would fail with EBUSY until the child is gone. */
 		(void)kill(opened->notified, SIGKILL);
 		(void)!recv(opened->line, &said, sizeof(said), MSG_PEEK);
 	}
@@ -356,7 +359,7 @@ static void await_note(struct call *call)
 		answer(call, result, NULL, 0);
 }
 
-/* -- what a queue is ---------------------------------------------------------------------------- */
+/* -- snapshots --------------------------------------------------------------------------------- */
 
 static bool save_ends(const struct queue *queue, uint32_t notified, uint32_t *count)
 {
@@ -408,7 +411,7 @@ static enum saying describe(uint64_t object)
 	return IS_SAID;
 }
 
-/* The daemon wants to know what it is: by its inode, or by what it is called. */
+/* Answers ssid with the snapshot of a queue, found by inode or by id. */
 static void look_at(struct call *call)
 {
 	const uint64_t wanted = (uint64_t)call->head.offset;
@@ -420,7 +423,7 @@ static void look_at(struct call *call)
 	answer(call, queue ? 0 : -ENOENT, NULL, 0);
 }
 
-/* -- made anew ---------------------------------------------------------------------------------- */
+/* -- recreating queues ------------------------------------------------------------------------- */
 
 static bool make_messages(int fd, uint32_t count, struct reader *from)
 {
@@ -486,7 +489,7 @@ static int64_t make_queue(uint64_t id, const char *name, const struct about *abo
 	return -EIO;
 }
 
-/* `value`: whether it keeps its name. */
+/* `value`: whether the queue keeps its name. */
 static struct outcome restore(const struct call *call, const struct frame_kept *head, struct reader *from)
 {
 	const bool is_named = call->head.value && head->name;

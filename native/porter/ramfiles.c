@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Small files: of /proc, and in RAM, where the next porter finds them if this one is killed.
+ * Small files: in /proc, and in RAM, where the next porter finds them if this porter is killed.
  */
 #include "porter.h"
 

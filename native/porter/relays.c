@@ -2,10 +2,11 @@
 /*
  * Sockets of this node's processes whose other ends are on other nodes.
  *
- * A process that has moved has one end of a real pair; the other end is here, and its bytes are carried to and
- * from the far end, which stayed where the pair was made: a ghost or remnant has it. A process that has come home
- * may have bytes that were read for it on another node: then the far end is the socket itself, an end of this node.
- * A pair is made as the user who made the first one.
+ * A process that has moved has one end of a real pair, and the porter has the other end. The porter
+ * carries the bytes to and from the far end, which a ghost or remnant keeps on the node where the
+ * original pair was made. A process that has come home may bring bytes that another node read
+ * ahead: then the far end is the original socket, an end of this node. The porter makes a pair as
+ * the user that made the original pair.
  */
 #include "requests.h"
 #include "../messages.h"
@@ -14,15 +15,15 @@
 #include <sys/stat.h>
 
 enum {
-	PIECE = 32 * 1024,	/* what is read or written at once at most */
-	MOST_OUT = 64 * 1024,	/* bytes on their way out; who writes more waits */
+	PIECE = 32 * 1024,	/* the limit for one read or write */
+	MOST_OUT = 64 * 1024,	/* bytes on their way out; beyond this limit the writer blocks */
 	MOST_SAVED = 4 * 1024 * 1024,
 	NUMBER_SHIFT = 26,
 	RELAY_MASK = (1 << 24) - 1,
 	MOST_MOVE = 32,
 };
 
-/* In the numbers of our requests: the kernel's own have none so high. */
+/* Set in the numbers of relays' requests: the kernel's numbers are never so high. */
 #define OURS ((uint64_t)1 << 50)
 
 enum relay_state { RESTS = 1, RUNS = 2, FREEZES = 3, FROZEN = 4 };
@@ -30,7 +31,7 @@ enum relay_state { RESTS = 1, RUNS = 2, FREEZES = 3, FROZEN = 4 };
 enum relay_flags {
 	FAR_ENDED = 1,		/* nothing more comes from the far end */
 	NEAR_ENDED = 2,		/* nothing more is written to the socket */
-	IN_BROKEN = 4,		/* nobody reads from the socket any more */
+	IN_BROKEN = 4,		/* the process no longer reads from the socket */
 	OUT_BROKEN = 8,		/* the far end takes nothing more */
 	OUT_SHUT = 16,		/* the far end knows that nothing more comes */
 	/* Of datagrams. There NEAR_ENDED is that the socket has been closed. */
@@ -40,8 +41,8 @@ enum relay_flags {
 };
 
 /*
- * A file of state: this, what is on its way to the socket, and what is on its way from it. Messages are as in
- * ../messages.h. ssi.node.relay.saved is the same in Python.
+ * A state file: this structure, the bytes on their way to the socket, and the bytes on their way
+ * from the socket. Messages are as in ../messages.h. ssi.node.relay.saved is the same in Python.
  */
 struct saved_relay {
 	uint32_t flags;
@@ -51,26 +52,26 @@ struct saved_relay {
 	uint32_t in, out;	/* bytes */
 };
 
-/* What the daemon knows of one. */
+/* The part of a relay that ssid knows. */
 struct told_relay {
 	uint64_t inode, handle;
 	uint32_t state;		/* enum relay_state */
-	char move[MOST_MOVE];	/* for which it rests or freezes */
+	char move[MOST_MOVE];	/* the move for which the relay rests or freezes */
 } __attribute__((packed));
 
 struct relay {
 	struct told_relay told;
 	struct end *end;
-	struct saved_relay saved;	/* without how many bytes there are */
+	struct saved_relay saved;	/* without the byte counts */
 	uint32_t serial;
-	int near, far;		/* far: what keeps the far end open, if that is elsewhere */
-	struct end *here;	/* the far end, if it is here */
+	int near, far;		/* far: the descriptor that keeps a foreign far end open */
+	struct end *here;	/* the far end, if on this node */
 	struct buffer in, out;	/* bytes, or messages */
 	size_t given;		/* bytes of a message that the far end does not have as a whole yet */
 	bool in_shut, out_told, read_shut;
-	struct request *reading, *writing, *telling, *watching;	/* what is under way at the far end */
+	struct request *reading, *writing, *telling, *watching;	/* pending at the far end */
 	struct call *freezing;
-	char path[PATH_MAX];	/* where its state is written */
+	char path[PATH_MAX];	/* of the state file */
 };
 
 /* -- bytes ------------------------------------------------------------------------------------ */
@@ -91,7 +92,7 @@ static ssize_t receive(const struct relay *relay, struct buffer *buffer, int fd)
 	return is_stream(relay) ? receive_piece(buffer, fd, PIECE) : receive_message(buffer, fd);
 }
 
-/* Whether there is something that can be sent: of a message the rest may be on its way. */
+/* Whether the buffer has data to send: the rest of a message may still be on its way. */
 static bool has_some(const struct relay *relay, const struct buffer *buffer)
 {
 	return is_stream(relay) ? length_of(buffer) : find_message(buffer);
@@ -144,7 +145,8 @@ static bool has(const struct relay *relay, uint32_t flags)
 	return relay->saved.flags & flags;
 }
 
-/* Whether the process itself had shut both halves: then poll says that always, and nothing else matters. */
+/* Whether the process itself had shut both halves: poll() then always reports the shutdown, and no
+ * other event matters. */
 static bool is_mute(const struct relay *relay)
 {
 	return has(relay, SHUT_READS) && has(relay, SHUT_WRITES);
@@ -167,8 +169,9 @@ static void leave(int fd)
 }
 
 /*
- * Whoever closes a descriptor of /dev/ssi last waits for a porter. So a child does; and if the porter is killed the
- * next one comes before these are closed (close_first).
+ * The last close of a descriptor of /dev/ssi waits for a porter, so a child does that close. If the
+ * porter is killed, the next porter starts before the kernel closes these descriptors
+ * (close_first).
  */
 static void let_go(int fd)
 {
@@ -210,7 +213,7 @@ static void break_in(struct relay *relay)
 	clear(&relay->in);
 }
 
-/* Nobody takes what the socket's process writes. */
+/* Records that the far end accepts no more of the process's data. */
 static void break_out(struct relay *relay)
 {
 	relay->saved.flags |= OUT_BROKEN;
@@ -226,7 +229,7 @@ static void lose_far(struct relay *relay)
 /* Takes an error of writing to the far end. */
 static void fail_out(struct relay *relay, int error)
 {
-	/* What one that was closed has left is yet to be read. */
+	/* The data that a closed peer left behind is still to be read. */
 	const bool is_closed = error == ECONNREFUSED || error == ENOTCONN;
 
 	if (is_datagram(relay) && error != EPIPE)
@@ -234,7 +237,7 @@ static void fail_out(struct relay *relay, int error)
 	break_out(relay);
 }
 
-/* What poll is asked for, to know when the far end takes nothing more. */
+/* Returns the poll() events that show when the far end accepts no more data. */
 static short far_events(const struct relay *relay)
 {
 	if (is_stream(relay))
@@ -250,7 +253,7 @@ static bool watches_far(const struct relay *relay)
 		(!is_stream(relay) || has(relay, FAR_ENDED));
 }
 
-/* Takes what poll says of the far end. */
+/* Handles the far end's poll() events. */
 static void see_far(struct relay *relay, short seen)
 {
 	if (is_datagram(relay) && !(seen & MESSAGES_REFUSED))
@@ -258,7 +261,7 @@ static void see_far(struct relay *relay, short seen)
 	break_out(relay);
 }
 
-/* Whether it was closed, which is seen before all that it has left is read. */
+/* Whether the process closed its datagram socket; the close shows before all data is read. */
 static bool is_gone(const struct relay *relay)
 {
 	return is_datagram(relay) && look_at_messages(relay->near) & MESSAGES_OVER;
@@ -271,19 +274,19 @@ static void fill_in(struct relay *relay)
 		want(relay, &relay->reading, OPERATION_READ, PIECE, 0);
 }
 
-/* Whether nobody reads from the socket any more. */
+/* Whether the process no longer reads from the socket. */
 static bool is_deaf(const struct relay *relay)
 {
 	if (relay->in_shut)
 		return false;
 	if (!is_stream(relay))
 		return look_at_messages(relay->near) & (MESSAGES_OVER | MESSAGES_REFUSED);
-	/* It has been closed, or nobody reads from it while it has nothing more to say. */
+	/* The socket is closed, or shut for both reading and writing. */
 	return poll_now(relay->near, 0) & POLLHUP;
 }
 
-/* Whether nothing more comes to the socket, and that can be said: messages that it has not received yet
- * may have to be taken back (freeze), and it takes no others after the end. */
+/* Whether the input has ended and the porter may signal the end: freeze() may have to take back
+ * unread messages, and the socket accepts no messages after the end. */
 static bool is_at_end(const struct relay *relay)
 {
 	return has(relay, FAR_ENDED) && !length_of(&relay->in) &&
@@ -332,13 +335,13 @@ static void pour_out(struct relay *relay)
 	while (length_of(&relay->out) && !relay->writing) {
 		const size_t length = length_of(&relay->out) - relay->given;
 
-		/* A message is begun anew, whatever there is of it. */
+		/* At the start of a message the far end discards any partial message. */
 		want(relay, &relay->writing, OPERATION_WRITE, !is_stream(relay) && !relay->given,
 		     length < PIECE ? length : PIECE);
 	}
 }
 
-/* Takes it that the far end has so many bytes more. */
+/* Records that the far end has accepted `given` more bytes. */
 static void take_given(struct relay *relay, size_t given)
 {
 	size_t size;
@@ -360,7 +363,7 @@ static bool is_over(const struct relay *relay)
 {
 	if (relay->telling)
 		return false;
-	/* Who was on the other side of datagrams hears that by the end of ours. */
+	/* A datagram peer learns of the close when the relay closes. */
 	if (is_datagram(relay))
 		return (has(relay, NEAR_ENDED) && !length_of(&relay->out)) ||
 			(has(relay, FAR_GONE) && !length_of(&relay->in) &&
@@ -377,7 +380,7 @@ static bool tell_far(struct relay *relay, int half)
 	return true;
 }
 
-/* Tells either side what the other one has ended. */
+/* Passes each side's shutdowns to the other side. */
 static void pass_on_ends(struct relay *relay)
 {
 	if (watches_far(relay) && !relay->watching)
@@ -388,7 +391,7 @@ static void pass_on_ends(struct relay *relay)
 	}
 	if (is_over(relay))
 		return;
-	/* What its other end says to one that is gone is lost; the end of ours tells that. */
+	/* Data sent to a closed socket is lost; the sender learns so when the relay closes. */
 	if (has(relay, IN_BROKEN) && !has(relay, FAR_ENDED) && !relay->read_shut &&
 	    !is_gone(relay))
 		relay->read_shut = tell_far(relay, SHUT_RD);
@@ -412,14 +415,14 @@ static bool write_state(const struct relay *relay)
 	return write_file(relay->path, parts, 3);
 }
 
-/* Once nothing is under way: no more can be written to the socket. */
+/* Freezes the relay once no request is pending: no more can be written to the socket. */
 static void try_freeze(struct relay *relay)
 {
 	struct call *call = relay->freezing;
 
 	if (relay->reading || relay->writing || relay->telling || relay->watching)
 		return;
-	/* The ghost has the rest. */
+	/* The ghost has the rest of the message. */
 	if (is_cut(relay, &relay->in) && !has(relay, FAR_ENDED)) {
 		want(relay, &relay->reading, OPERATION_READ, PIECE, 0);
 		return;
@@ -431,7 +434,7 @@ static void try_freeze(struct relay *relay)
 	answer(call, write_state(relay) ? 0 : -EIO, NULL, 0);
 }
 
-/* Does what can be done now; it may be gone then. */
+/* Carries as much data as possible without waiting; may close the relay. */
 static void run(struct end *end)
 {
 	struct relay *relay = end->more;
@@ -441,7 +444,7 @@ static void run(struct end *end)
 	if (relay->told.state != RUNS)
 		return;
 	pour_in(relay);
-	/* Nothing tells when what has come is poured out: more is ordered at once. */
+	/* No event signals that `in` is drained, so the relay requests more data at once. */
 	fill_in(relay);
 	fill_out(relay, MOST_OUT);
 	pour_out(relay);
@@ -450,7 +453,7 @@ static void run(struct end *end)
 		close_end(end);
 }
 
-/* -- what is ordered -------------------------------------------------------------------------- */
+/* -- ssid's orders ----------------------------------------------------------------------------- */
 
 static bool read_bytes(FILE *file, struct buffer *buffer, size_t size)
 {
@@ -464,7 +467,7 @@ static bool read_bytes(FILE *file, struct buffer *buffer, size_t size)
 	return true;
 }
 
-/* Reads a file of state. */
+/* Reads a state file. */
 static bool load(const struct call *call, struct saved_relay *head, struct buffer *in, struct buffer *out)
 {
 	struct relay like = { 0 };
@@ -484,7 +487,7 @@ static bool load(const struct call *call, struct saved_relay *head, struct buffe
 	return whole && !is_cut(&like, in) && !is_cut(&like, out);
 }
 
-/* Where the state is: in the folder of a move, by whose name that is known. */
+/* The state file is in the folder of a move, and the folder's name identifies the move. */
 static void take_path(struct relay *relay, const struct call *call)
 {
 	char folder[PATH_MAX], *last;
@@ -497,7 +500,7 @@ static void take_path(struct relay *relay, const struct call *call)
 	(void)snprintf(relay->told.move, sizeof(relay->told.move), "%s", basename(folder));
 }
 
-/* SO_PEERCRED of both ends is who makes them. */
+/* SO_PEERCRED of both ends reports the user that makes the pair. */
 static int make_pair(const struct saved_relay *head, int pair[2])
 {
 	const int none = 0, half = (int)(head->send_room / 2);
@@ -511,14 +514,14 @@ static int make_pair(const struct saved_relay *head, int pair[2])
 		abort();
 	if (failed)
 		return failed;
-	/* A descriptor cannot go along: who sends one is to hear that. */
+	/* A relay cannot carry descriptors, so the sender must get an error. */
 	(void)setsockopt(pair[1], SOL_SOCKET, SO_PASSRIGHTS, &none, sizeof(none));
-	/* The kernel doubles what it is told. */
+	/* The kernel doubles the requested size. */
 	(void)setsockopt(pair[0], SOL_SOCKET, SO_SNDBUFFORCE, &half, sizeof(half));
 	return 0;
 }
 
-/* Gives the socket the halves that it has left. */
+/* Restores the shutdown state of the socket. */
 static void take_flags(struct relay *relay, uint32_t flags)
 {
 	relay->saved.flags |= flags;
@@ -532,7 +535,7 @@ static void take_flags(struct relay *relay, uint32_t flags)
 	}
 }
 
-/* A new socket, which rests; it goes to the daemon along with what is said of it. */
+/* Creates a resting relay, and sends its new socket to ssid with the relay's description. */
 static void add(struct call *call)
 {
 	struct relay *relay = copy_of(&(struct relay){ 0 }, sizeof(*relay));
@@ -559,7 +562,7 @@ static void add(struct call *call)
 		relay->here = add_end((struct end){ .kind = KIND_FILE, .fd = relay->far });
 	take_path(relay, call);
 	relay->end = add_end((struct end){ .kind = KIND_RELAY, .fd = -1, .more = relay });
-	/* Before a half is shut: what it has in its socket the process may read all the same. */
+	/* Before any shutdown: the process may still read the data already in its socket. */
 	pour_in(relay);
 	take_flags(relay, state.flags);
 	relay->end->told = sizeof(relay->told);
@@ -567,8 +570,8 @@ static void add(struct call *call)
 	answer(call, (int64_t)relay->end->number, NULL, 0);
 }
 
-/* Takes messages back that the process has not received; false without memory. Bytes are looked at where
- * they are. */
+/* Takes back the messages that the process has not received; false without memory. A stream's bytes
+ * are peeked at in the socket instead. */
 static bool take_back(struct relay *relay, int socket)
 {
 	struct buffer in = { 0 };
@@ -584,7 +587,7 @@ static bool take_back(struct relay *relay, int socket)
 	return whole;
 }
 
-/* With the process's socket: nobody uses that meanwhile. */
+/* The call comes with the process's socket, which no process uses meanwhile. */
 static void freeze(struct call *call, struct relay *relay)
 {
 	if (given_fd < 0 || relay->told.state != RUNS || !take_back(relay, given_fd)) {
@@ -603,7 +606,8 @@ static void freeze(struct call *call, struct relay *relay)
 		cancel_request(relay->watching);
 }
 
-/* The socket was elsewhere: what is in the file comes before what is in it, and behind what was written to it. */
+/* The socket returns from another node: the file's input goes before the socket's unread data, and
+ * the file's output after the data written to the socket. */
 static void give_back(struct call *call, struct relay *relay)
 {
 	struct buffer in = { 0 }, out = { 0 };
@@ -648,7 +652,7 @@ static void attempt(struct call *call)
 	struct end *end = call->end;
 	struct relay *relay = end ? end->more : NULL;
 
-	/* It may end meanwhile. */
+	/* The relay may close during the call. */
 	call->end = NULL;
 	if (call->head.operation == OPERATION_OPEN) {
 		add(call);
@@ -691,7 +695,7 @@ static void hear_written(struct relay *relay, int64_t result, size_t asked)
 		take_given(relay, (size_t)result);
 	else if (!is_interrupted(result))
 		fail_out(relay, (int)-result);
-	/* The ghost has forgotten what it had of a message. */
+	/* The far end has discarded its partial message. */
 	if (result < (int64_t)asked)
 		relay->given = 0;
 }
@@ -706,7 +710,7 @@ static void hear_read(struct relay *relay, int64_t result, const void *data, siz
 		clear(&relay->in);
 }
 
-/* What follows from it is done in the next turn of the loop. */
+/* Records an answer; the relay continues in the next turn of the loop. */
 void answer_relay(const struct request *request, int64_t result, const void *data, size_t length)
 {
 	struct relay *relay = request->whose;
@@ -750,7 +754,7 @@ static void await_relay(struct end *end)
 	if (relay->saved.type == SOCK_SEQPACKET && has(relay, FAR_ENDED) && !length_of(&relay->in) &&
 	    !relay->in_shut)
 		events |= POLLMSG | MESSAGES_TAKEN;
-	/* Otherwise that it is closed, unless it seems so anyway. */
+	/* Without events poll() still reports a close, unless the socket already looks closed. */
 	if (events || (!relay->in_shut && !has(relay, IN_BROKEN)))
 		await_end(end, relay->near, events);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What is under way for this node's processes and its daemon on other nodes, and where handles lead.
+ * Requests of this node's processes and ssid that are pending on other nodes, and where handles
+ * lead.
  */
 #include "requests.h"
 
@@ -118,7 +119,7 @@ static struct leading **find_lead(uint64_t handle)
 	return place;
 }
 
-/* An object of System V IPC is where those of its range are, unless it has moved alone. */
+/* A System V IPC object is at the home of its range, unless the object has moved alone. */
 const struct leading *find_way(uint64_t handle)
 {
 	const struct leading *leading = *find_lead(handle);
@@ -131,7 +132,7 @@ uint64_t end_of(const struct leading *leading, uint64_t handle)
 	return kind_of(handle) == KIND_IPC ? handle & ~(UINT64_MAX << KIND_SHIFT) : leading->end | sub_of(handle);
 }
 
-/* Leaves out what has been written where the object was before. */
+/* Redirects a request; a write skips the bytes that the previous home has written. */
 static void move_request(struct request *request, uint32_t owner, uint64_t end)
 {
 	request->head.owner = owner;
@@ -144,7 +145,7 @@ static void move_request(struct request *request, uint32_t owner, uint64_t end)
 	}
 }
 
-/* Somebody has what a dead node had, or nobody has. */
+/* Sends pending requests to the heir of their object, or fails them if the object is lost. */
 static void follow_leads(void)
 {
 	for (struct request *request = requests; request; request = request->next) {
@@ -230,7 +231,7 @@ void lose_requests(uint32_t owner)
 
 /* -- answers --------------------------------------------------------------------------------------- */
 
-/* Returns what another node has been asked by this number. */
+/* Returns the request that went to `owner` under this number. */
 static struct request *find_request(uint32_t owner, const struct frame *head)
 {
 	struct request *request = requests;
@@ -251,7 +252,7 @@ void ask_for_daemon(const struct frame *head, const void *data)
 		ask(head->owner, &theirs, data);
 		return;
 	}
-	/* A daemon before this one has asked the same. */
+	/* An earlier ssid has sent the same request. */
 	if (find_request(head->owner, head))
 		return;
 	request = new_request(head->length);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * System calls that the kernel holds until it is told what becomes of them (../filter.h).
+ * System calls that the kernel holds until a verdict arrives (../filter.h).
  *
- * What is done to objects of System V IPC that are elsewhere the porter has done there; the daemon judges the
- * rest. The launcher keeps the listener. The kernel tells of a call once: it is received into a file in RAM, where
- * the next porter finds those that this one has not seen to its end.
+ * The porter forwards operations on foreign System V IPC objects to their homes; ssid judges the
+ * other calls. The launcher keeps the listener open. The kernel reports a call only once, so the
+ * porter receives calls into a file in RAM, where the next porter finds the unfinished calls.
  */
 #include "requests.h"
 
@@ -27,16 +27,17 @@ enum {
 	MOST_TEXT = 32 * 1024,
 	MOST_SEMAPHORES = 16000,
 	MOST_STATUS = 4096,
-	MOST_GIVEN = MOST_TEXT + 4096,	/* bytes of what a call is about */
-	ERESTARTNOHAND = 514,		/* the call begins again unless a handler is called; only for who has a signal */
+	MOST_GIVEN = MOST_TEXT + 4096,	/* bytes of a call's data */
+	ERESTARTNOHAND = 514,		/* the call restarts unless a handler runs; only for a
+					 * caller with a pending signal */
 };
 
-/* What a call gives to the object's node, and where its answer is written. */
+/* A call's input for the object's home, and the address for the answer. */
 struct wish {
 	struct frame head;
-	uint64_t from, to;	/* addresses in its memory */
+	uint64_t from, to;	/* addresses in the caller's memory */
 	size_t length;
-	bool is_less_good;	/* `length` is the most that it may be */
+	bool is_less_good;	/* `length` is only an upper limit */
 };
 
 static int listener = -1, signals = -1;
@@ -57,7 +58,8 @@ static void forget_held(struct seccomp_notif *one)
 	memset(one, 0, sizeof(*one));
 }
 
-/* If it was killed, its number may be another's by now, whose rights and memory are not meant. */
+/* A killed caller's PID may belong to another process by now, whose rights and memory are off
+ * limits. */
 static bool still_waits(uint64_t id)
 {
 	return !ioctl(listener, SECCOMP_IOCTL_NOTIF_ID_VALID, &id);
@@ -72,13 +74,13 @@ static void respond(uint64_t id, int64_t result, uint32_t flags)
 	};
 	struct seccomp_notif *one = find_held(id);
 
-	/* If that fails the caller has been killed. */
+	/* The ioctl fails if the caller has been killed. */
 	(void)ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &response);
 	if (one)
 		forget_held(one);
 }
 
-/* Copies from or to the memory of who calls; returns how much. */
+/* Copies from or to the caller's memory; returns the number of bytes. */
 static size_t copy(const struct seccomp_notif *call, uint64_t address, void *from, const void *to, size_t length)
 {
 	char path[32];
@@ -116,7 +118,7 @@ void answer_syscall(const struct request *request, int64_t result, const void *d
 	respond(call->id, result, 0);
 }
 
-/* -- who calls ------------------------------------------------------------------------------------ */
+/* -- the caller -------------------------------------------------------------------------------- */
 
 static unsigned long read_number(const char *status, const char *key, int place)
 {
@@ -129,7 +131,7 @@ static unsigned long read_number(const char *status, const char *key, int place)
 	return value;
 }
 
-/* Puts its IDs and groups at `place`; returns how long they are, 0 if it is gone. */
+/* Puts the caller's IDs and groups at `place`; returns their length, 0 if the caller is gone. */
 static size_t put_caller(const struct seccomp_notif *call, unsigned char *place, size_t room)
 {
 	static char status[MOST_STATUS];
@@ -156,7 +158,7 @@ static size_t put_caller(const struct seccomp_notif *call, unsigned char *place,
 	return sizeof(caller) + caller.groups * sizeof(gid_t);
 }
 
-/* Objects of a namespace of its own are its own node's. */
+/* The objects of a private IPC namespace are local to the caller's node. */
 static bool is_in_own_space(const struct seccomp_notif *call)
 {
 	char path[32];
@@ -166,7 +168,7 @@ static bool is_in_own_space(const struct seccomp_notif *call)
 	return !stat(path, &space) && space.st_ino != own_space;
 }
 
-/* The others are to hear when a process ends that uses SEM_UNDO there. */
+/* Other nodes must learn of the exit of a process that uses SEM_UNDO on their objects. */
 static void note_undoer(uint32_t pid)
 {
 	const struct frame told = { .type = FRAME_UNDOES, .value = pid };
@@ -177,9 +179,9 @@ static void note_undoer(uint32_t pid)
 		tell_daemon(&told, NULL);
 }
 
-/* -- what is wanted ------------------------------------------------------------------------------- */
+/* -- arguments --------------------------------------------------------------------------------- */
 
-/* How long it is to wait at most: it may have moved, and have waited before. */
+/* Returns the remaining timeout: the caller may have moved, and have waited before the move. */
 static int64_t limit(const struct seccomp_notif *call, int64_t most)
 {
 	char path[40], text[32] = "";
@@ -192,7 +194,7 @@ static int64_t limit(const struct seccomp_notif *call, int64_t most)
 		return most;
 	if (read(fd, text, sizeof(text) - 1) > 0)
 		left = strtoll(text, NULL, 10);
-	/* For its next node: the kernel does not know that it waits. */
+	/* Saved for the caller's next node: the kernel does not know of this wait. */
 	if (left < 0 || left >= most) {
 		(void)!pwrite(fd, text, (size_t)snprintf(text, sizeof(text), "%lld", (long long)most), 0);
 		left = most;
@@ -269,7 +271,7 @@ static int64_t wish_control(const struct seccomp_notif *call, struct wish *wish)
 	wish->from = wish->to = argument;
 	if (command == IPC_RMID)
 		return 0;
-	/* Several kernels may have memory. */
+	/* Several kernels may have the segment. */
 	if (call->data.nr == SYS_shmctl)
 		return 1;
 	if (command == IPC_STAT)
@@ -285,7 +287,7 @@ static int64_t wish_control(const struct seccomp_notif *call, struct wish *wish)
 		wish->head.offset = (int32_t)argument;
 		return 0;
 	case SETALL:
-		/* How many there are its node knows. */
+		/* Only the home knows the number of semaphores. */
 		wish->length = MOST_SEMAPHORES * sizeof(uint16_t);
 		wish->is_less_good = true;
 		return 0;
@@ -314,7 +316,7 @@ static const struct deed {
 	{ SYS_shmctl, IPC_MEMORY, wish_control },
 };
 
-/* Returns 0, a negative errno, or 1 if the daemon is to do it. */
+/* Returns 0, a negative errno, or 1 if ssid is to judge the call. */
 static int64_t read_wish(const struct seccomp_notif *call, struct wish *wish)
 {
 	for (size_t i = 0; i < sizeof(deeds) / sizeof(deeds[0]); i++)
@@ -353,7 +355,7 @@ static int64_t ask_there(const struct seccomp_notif *call, const struct wish *wi
 	before = put_caller(call, data, MOST_GIVEN - MOST_TEXT);
 	if (before)
 		length = copy(call, wish->from, data + before, NULL, wish->length);
-	/* The IDs are the caller's if it still waits; a copy of some bytes has checked that. */
+	/* The IDs are valid if the caller still waits; a copy of some bytes has checked that. */
 	if (!before || (!length && !still_waits(call->id)) || (length < wish->length && !wish->is_less_good)) {
 		free(request);
 		return -EFAULT;
@@ -429,18 +431,18 @@ static void hear_call(void *what, short events)
 
 	(void)what;
 	if (!(events & POLLIN)) {
-		/* Nobody has that filter any more. */
+		/* No process has the filter any more. */
 		close(listener);
 		close(signals);
 		listener = -1;
 		return;
 	}
-	/* ENOENT: the caller was killed before we came. */
+	/* ENOENT: the caller was killed before this ioctl. */
 	if (free_one && !ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, free_one))
 		begin(free_one);
 }
 
-/* Somebody who waits has got a signal. */
+/* Cancels the requests whose callers have received a signal. */
 static void hear_signal(void *what, short events)
 {
 	struct epoll_event event;
@@ -477,7 +479,7 @@ void take_listener(int fd)
 	(void)stat("/proc/self/ns/ipc", &space);
 	own_space = space.st_ino;
 	held = map_file(HELD, SLOTS * sizeof(*held));
-	/* A porter before this one was killed. */
+	/* Resumes the calls of an earlier porter that was killed. */
 	for (struct seccomp_notif *one = held; one < held + SLOTS; one++)
 		if (one->id && still_waits(one->id))
 			begin(one);

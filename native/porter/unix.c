@@ -2,10 +2,11 @@
 /*
  * Connections by named Unix sockets whose ends are on two nodes.
  *
- * On the server's node the porter connects to the server for the client; on the client's node the porter has what the
- * client is connected to. Between the two porters a line of its own, of TCP, carries the bytes (carried.c). The daemons
- * bring all that together. The kernel asks nobody about what is connected from the ramdisk's mount namespace, and each
- * end is made as the user and with the PID of who is at the other one.
+ * On the server's node the porter connects to the server for the client; on the client's node the
+ * porter has the socket to which the client connects. A dedicated TCP line between the two porters
+ * carries the bytes (carried.c). The two ssids set the connection up. The kernel does not ask ssid
+ * about connections from the ramdisk's mount namespace. Each porter makes its socket with the user
+ * and PID of the process on the other node.
  */
 #include "links.h"
 
@@ -28,7 +29,7 @@ enum {
 	OF_CONNECT = sizeof(struct file_name) + sizeof(struct unix_bound),
 	TICK_MS = 5000,
 	MOST_TICKS = 2,
-	NUMBER_BITS = 47,		/* of a link's first stream: nobody guesses it */
+	NUMBER_BITS = 47,		/* of the unguessable number of a link's first stream */
 };
 
 static int64_t looks_at_ms;	/* when links are to be looked after; 0: never */
@@ -42,7 +43,7 @@ struct link *next_link(const struct link *before)
 	return end ? end->more : NULL;
 }
 
-/* Only what a client of this node has is known to the daemon. */
+/* ssid knows only the links of this node's clients. */
 static void tell_link(const struct link *link, enum frame_type type)
 {
 	const struct frame head = {
@@ -94,7 +95,7 @@ static void carry(struct link *link)
 	link->end->stirs = true;
 }
 
-/* Who does not read for long has not died: the daemon says who has. */
+/* Disables TCP's timeouts: a peer that does not read for long is not dead; ssid reports deaths. */
 static void take_line(struct link *link)
 {
 	const int none = 0;
@@ -104,12 +105,13 @@ static void take_line(struct link *link)
 	(void)setsockopt(link->line, SOL_SOCKET, SO_KEEPALIVE, &none, sizeof(none));
 }
 
-/* -- as others -------------------------------------------------------------------------------- */
+/* -- sockets with another process's identity --------------------------------------------------- */
 
 /*
- * Has a socket that connects, or is connected to, say this PID. A number that nobody has here is given to
- * a process for a moment; if somebody has it, he stands for this very process. The porter ignores SIGCHLD: a
- * child that sends it would take the number away with it.
+ * Makes a socket report this PID to its peer. If the PID is free on this node, a child takes the
+ * PID for a moment; a process that already has the PID stands for the very process that is meant.
+ * The child sends no SIGCHLD: the porter ignores that signal, so the kernel would free the PID at
+ * once.
  */
 static void set_pid(int fd, pid_t pid)
 {
@@ -128,7 +130,7 @@ static void set_pid(int fd, pid_t pid)
 		(void)waitpid(child, NULL, __WALL);
 }
 
-/* Most descriptors cannot go along: who sends one is to hear that. */
+/* A link cannot carry most descriptors, so their sender must get an error. */
 static int make_socket(const struct unix_wish *wish)
 {
 	const int none = 0, fd = socket(AF_UNIX, (int)wish->type | SOCK_CLOEXEC, 0);
@@ -171,7 +173,7 @@ static int connect_as(const struct unix_wish *wish, const unsigned char *data)
 	return fd;
 }
 
-/* In a process of its own: it may wait, for the server or for the root. */
+/* Runs in a worker: connecting may block on the server or on the root. */
 static struct outcome connect_there(const struct call *call, int root, bool waits)
 {
 	struct unix_wish wish;
@@ -184,7 +186,7 @@ static struct outcome connect_there(const struct call *call, int root, bool wait
 	return (struct outcome){ .result = fd < 0 ? -errno : 0, .fd = fd };
 }
 
-/* Answers who listens: PID, user, group and their groups. */
+/* Answers with the server's PID, user, group and supplementary groups. */
 static void take(struct call *call, int64_t result, int fd)
 {
 	static struct {
@@ -276,7 +278,8 @@ static void await_client(struct link *link)
 	carry(link);
 }
 
-/* Who was killed does not come; and what leads to a socket that is closed ends (unix-messages.patch). */
+/* Ends links whose client was killed before connecting, and links to a closed socket
+ * (unix-messages.patch). */
 void look_after_links(void)
 {
 	const bool is_time = looks_at_ms && now_ms() >= looks_at_ms;
@@ -284,7 +287,7 @@ void look_after_links(void)
 	if (is_time)
 		looks_at_ms = 0;
 	for (struct link *link = is_time ? next_link(NULL) : NULL; link; link = next_link(link)) {
-		/* Who sends datagrams to somebody is not told of his end. */
+		/* The kernel does not tell a datagram sender that the receiver has closed. */
 		const bool sends = link->state == CARRIED && link->type == SOCK_DGRAM && link->role == UNIX_CONNECT;
 
 		if (link->state != AWAITED && !sends)
@@ -301,7 +304,7 @@ void look_after_links(void)
 		await_time(TICK_MS);
 }
 
-/* -- what is wanted --------------------------------------------------------------------------- */
+/* -- calls ------------------------------------------------------------------------------------- */
 
 int take_told(uint32_t owner, uint64_t number)
 {
@@ -317,7 +320,7 @@ int take_told(uint32_t owner, uint64_t number)
 	return -1;
 }
 
-/* A node has died. What has come from there is read to the end. */
+/* Ends the links to a dead node. The porter still delivers the data already received. */
 static void lose_others(void)
 {
 	for (struct link *link = next_link(NULL); link; link = next_link(link)) {
@@ -330,7 +333,7 @@ static void lose_others(void)
 	}
 }
 
-/* What a daemon that has been killed had begun nobody goes on with: whoever asked asks again. */
+/* A new ssid does not finish a killed ssid's connections: the client's node asks again. */
 void forget_begun(void)
 {
 	end_workers(KIND_SOCKET, 0);
@@ -364,12 +367,12 @@ static void attempt(struct call *call)
 	struct end *end = call->end;
 	struct link *link = end ? end->more : NULL;
 
-	/* It may end meanwhile. */
+	/* The link may close during the call. */
 	call->end = NULL;
 	switch (call->head.operation) {
 	case OPERATION_CONNECT:
 	case OPERATION_LISTEN:
-		/* The daemon that wanted it first has died. */
+		/* The ssid that first requested this link has died. */
 		if (end)
 			close_end(end);
 		begin_link(call);
@@ -412,13 +415,13 @@ static void run(struct end *end)
 		run_link(link);
 }
 
-/* Which events of the local socket are of interest; -1: none, and not that it is closed either. */
+/* Returns the events to poll on the local socket; -1: none, not even a hangup. */
 static int list_local(const struct link *link)
 {
 	const bool reads = !link->local_ended && !length_of(&link->out) && count_files(&link->held) <= MOST_HELD;
 	const int events = (reads ? POLLIN : 0) | (link->in_waits ? POLLOUT : 0);
 
-	/* That it is closed is of interest once nothing is to be sent before. */
+	/* A hangup matters only once all data is sent. */
 	if (!events && (!link->local_ended || length_of(&link->out) || link->type == SOCK_DGRAM))
 		return -1;
 	return events;

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What a porter is told of connections by named Unix sockets, and what two porters say on the line of one.
- * ssi.node.unix.links is the same in Python.
+ * Connections by named Unix sockets: ssid's orders to the porter, and the frames between two
+ * porters on a connection's line. ssi.node.unix.links is the same in Python.
  */
 #ifndef SSI_UNIX_H
 #define SSI_UNIX_H
 
 #include "frame.h"
 
-enum unix_role { UNIX_CONNECT = 1, UNIX_LISTEN = 2 };	/* what has made a connection; with the id that is its name */
+enum unix_role { UNIX_CONNECT = 1, UNIX_LISTEN = 2 };	/* the operation that made a connection;
+							 * role and id name the connection */
 
 enum { UNIX_NONBLOCK = 1 };	/* flags of CONNECT */
 
@@ -16,17 +17,17 @@ enum { UNIX_NONBLOCK = 1 };	/* flags of CONNECT */
 struct unix_wish {
 	uint64_t number;	/* of LISTEN: of its abstract name (image/kernel/patches/unix-elsewhere.patch) */
 	uint32_t type, flags;
-	int32_t pid;		/* as whom it is made */
+	int32_t pid;		/* the IDs with which the porter makes the connection */
 	uint32_t uid, gid, groups;
 } __attribute__((packed));
 
-/* What the client's socket is bound to; 0: to nothing (image/kernel/patches/unix-names.patch). */
+/* The file to which the client's socket is bound, or 0 (image/kernel/patches/unix-names.patch). */
 struct unix_bound {
 	uint64_t file;
 	char path[108];
 } __attribute__((packed));
 
-/* Nobody else is let in. */
+/* The only client that the porter accepts. */
 struct unix_client {
 	int32_t pid;
 	uint32_t uid;
@@ -37,33 +38,33 @@ struct unix_peer {
 	uint32_t uid, gid;
 } __attribute__((packed));
 
-/* On a line, before what it is about: */
+/* On a line, a header of one of these kinds precedes each payload. */
 enum unix_frame_kind {
 	UNIX_DATA = 1,		/* bytes, or one message */
 	UNIX_WRITE_ENDED = 2,	/* nothing more comes */
 	UNIX_READ_ENDED = 3,	/* nothing more is taken */
-	UNIX_CLOSED = 4,	/* both; the last one. A line that ends without it has lost its node */
-	UNIX_FILE = 5,		/* struct unix_passed and the path on the root that it has, if any: goes with
-				 * the data that come next */
-	UNIX_OPENED = 6,	/* so many of these: until then who sent them keeps them open */
+	UNIX_CLOSED = 4,	/* both; the last frame. A line that ends without this frame has lost its node */
+	UNIX_FILE = 5,		/* struct unix_passed and the file's path on the root, if any: the
+				 * file goes with the next data */
+	UNIX_OPENED = 6,	/* the receiver has opened so many files; the sender keeps each open until then */
 };
 
 struct unix_frame {
-	uint32_t kind, length;	/* the length of what follows; of OPENED a number */
+	uint32_t kind, length;	/* the payload's length; of OPENED a count */
 } __attribute__((packed));
 
 /*
- * An open file that is passed on: one of the root, a device that is alike everywhere, or a stream, as a
- * pipe or a terminal, which stays and is used from there.
+ * An open file that is passed on: a file of the root, a device that is alike on all nodes, or a
+ * stream (a pipe or a terminal). A stream stays on its node, where the receiver uses it remotely.
  */
 struct unix_passed {
 	uint32_t device;	/* the minor number of /dev/null and the like */
-	uint64_t number;	/* what a stream is to be asked for by; 0 for others */
-	uint32_t node;		/* of the stream, which who hears it knows himself */
+	uint64_t number;	/* the number by which the receiver requests a stream; else 0 */
+	uint32_t node;		/* the stream's node; the receiving porter fills this in */
 	uint32_t mode, rdev;	/* of the stream, to stat() */
 	uint32_t flags;		/* of open() */
 	int64_t offset;
-	uint32_t in_memory;	/* it is in /dev/shm */
+	uint32_t in_memory;	/* the file is in /dev/shm */
 	struct file_name file;
 } __attribute__((packed));
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Open files that somebody passes on with SCM_RIGHTS to another node: what is said of one, and the process
- * that opens it there. A root that recovers keeps that process, or the daemon of another node which it asks
- * for a stream, and not what is carried besides.
+ * Open files that a process passes to another node with SCM_RIGHTS: their descriptions, and the
+ * opener, which opens them on the receiving node. A recovering root, or another node's ssid that is
+ * asked for a stream, delays only the opener and not the porter's other traffic.
  */
 #include "links.h"
 
@@ -22,9 +22,9 @@ enum {
 
 static const char memory[] = "/dev/shm/";
 
-/* -- where it is passed on -------------------------------------------------------------------- */
+/* -- the sending node -------------------------------------------------------------------------- */
 
-/* Returns the length of what the link of a descriptor says, or 0. */
+/* Reads a descriptor's link in /proc; returns the length, or 0. */
 static size_t read_link(int fd, char *room, size_t size)
 {
 	char name[40];
@@ -36,8 +36,8 @@ static size_t read_link(int fd, char *room, size_t size)
 }
 
 /*
- * The path that it has on the root, whatever its own process calls it; returns the length, 0 if there is
- * none. The kernel has the inode: nothing here waits for locks of the root.
+ * Finds a file's path on the root, whatever path the sender sees; returns the length, 0 if the file
+ * has no path. The kernel has the inode: nothing here waits for locks of the root.
  */
 static size_t find_path(const struct file_name *file, char *path)
 {
@@ -53,7 +53,7 @@ static size_t find_path(const struct file_name *file, char *path)
 	return length - before;
 }
 
-/* Without what is of the moment in which it was opened. */
+/* Returns the file's flags, except the flags that matter only at the time of the open. */
 static uint32_t read_flags(int fd)
 {
 	return (uint32_t)(fcntl(fd, F_GETFL) & ~(O_CREAT | O_EXCL | O_NOCTTY | O_TRUNC | O_ASYNC));
@@ -67,7 +67,8 @@ static bool is_in_memory(int fd)
 	return read_link(fd, path, sizeof(path)) > most && !memcmp(path, memory, most);
 }
 
-/* Says which file of the root it is; false if it is none: what FUSE shows would be asked of the daemon. */
+/* Gets the handle of a file of the root; false for other files. A query about a FUSE file would go
+ * to ssid. */
 static bool name_file(int fd, struct file_name *name)
 {
 	union {
@@ -97,7 +98,7 @@ static size_t describe_stream(int fd, uint64_t number, struct unix_passed *head)
 	*head = (struct unix_passed){
 		.number = number,
 		.flags = read_flags(fd) & (O_ACCMODE | O_NONBLOCK),
-		/* By its name nobody opens it. */
+		/* No user opens the stream by name. */
 		.mode = (status.st_mode & S_IFMT) | S_IRUSR | S_IWUSR,
 		.rdev = (uint32_t)status.st_rdev,
 	};
@@ -124,9 +125,10 @@ size_t describe_file(int fd, uint64_t number, struct unix_told *told)
 	return sizeof(*head);
 }
 
-/* -- where it arrives: the opener ------------------------------------------------------------- */
+/* -- the receiving node: the opener ------------------------------------------------------------ */
 
-/* By which users have what is opened: who had a descriptor of the ramdisk's mount could go up to the ramdisk. */
+/* The opener uses the userland's mounts: a descriptor of the ramdisk's mount would let a user walk
+ * up to the ramdisk. */
 enum { USERS_ROOT, USERS_MEMORY, USERS_DEVICES, USERS_STREAMS, FOLDERS };
 
 static int folders[FOLDERS];
@@ -145,7 +147,7 @@ static int open_device(const struct unix_passed *head)
 	return -1;
 }
 
-/* Its name says all that the daemon has to know (ssi.node.devfs.streams). */
+/* The stream's name holds all that ssid needs (ssi.node.devfs.streams). */
 static int open_stream(const struct unix_passed *head)
 {
 	char name[80];
@@ -155,7 +157,7 @@ static int open_stream(const struct unix_passed *head)
 	return openat(folders[USERS_STREAMS], name, (int)head->flags | O_NOCTTY);
 }
 
-/* What its path leads to is known by that from then on: the kernel would show none for a handle alone. */
+/* Looks up the path first: the kernel would show no path for a file opened by handle alone. */
 static int open_file(const struct unix_passed *head, const char *path)
 {
 	const struct open_how how = {

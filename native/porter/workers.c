@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Who waits in the kernel for the porter: a worker does one call; a holder has one object, and does all that is done
- * to it. Both are forks of the porter. A holder turns the same loop, with the porter as its daemon.
+ * Children that block in the kernel in the porter's place. A worker performs one call; a holder has
+ * one object and performs all calls on that object. Both are forks of the porter. A holder runs the
+ * same loop, with the porter in the role of ssid.
  */
 #include "calls.h"
 
@@ -12,7 +13,7 @@
 #include <sys/syscall.h>
 
 enum {
-	MOST_QUEUED = 8 * 1024 * 1024,	/* bytes that a holder has not heard yet */
+	MOST_QUEUED = 8 * 1024 * 1024,	/* bytes that a holder has not read yet */
 	GIVEN = 1,	/* a descriptor of a child */
 };
 
@@ -25,7 +26,7 @@ static struct {
 
 /* -- children ----------------------------------------------------------------------------------- */
 
-/* It has copies of all descriptors: it gives them back first, or none of them would ever close. */
+/* A child first closes its copies of the porter's descriptors, or their files would never close. */
 static void keep_only(int line, int given)
 {
 	(void)prctl(PR_SET_PDEATHSIG, SIGKILL);
@@ -34,7 +35,7 @@ static void keep_only(int line, int given)
 	(void)close_range(given < 0 ? GIVEN : GIVEN + 1, UINT_MAX, 0);
 }
 
-/* Returns 0 in the child, -1 if there is none. */
+/* Returns 0 in the child, -1 on failure. */
 static pid_t fork_with(int given, int *line)
 {
 	const int room = MOST_QUEUED;
@@ -45,7 +46,7 @@ static pid_t fork_with(int given, int *line)
 	if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair))
 		return -1;
 	(void)setsockopt(pair[0], SOL_SOCKET, SO_SNDBUFFORCE, &room, sizeof(room));
-	/* What a holder's workers are to undo the holder is. */
+	/* A holder's workers share the holder's SEM_UNDO adjustments. */
 	child = is_holder ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
 	if (!child)
 		keep_only(pair[1], given);
@@ -183,7 +184,7 @@ static void take_held(struct end *end, struct call *call)
 		packet.head.result = (int64_t)end->number;
 	call->end = NULL;
 	answer(call, packet.head.result, packet.data, packet.head.length);
-	/* What could not be opened nobody will close. */
+	/* No CLOSE follows a failed OPEN. */
 	if (call->head.operation == OPERATION_CLOSE || (call->head.operation == OPERATION_OPEN && call->result < 0))
 		close_end(end);
 }

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Devices of all nodes, as files of each."""
+"""The devices of all nodes, as files on every node."""

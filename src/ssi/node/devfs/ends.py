@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Devices of other nodes that processes here have open: the porter of their node has them."""
+"""Foreign devices that local processes have open, through the porter of each device's node."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ FLAGS = os.O_ACCMODE | os.O_NONBLOCK | os.O_SYNC | os.O_DSYNC
 
 @dataclasses.dataclass(slots=True, eq=False)
 class End(FarEnd):
-    """One of them."""
+    """An open foreign device."""
 
     streams: bool
 
 
 class Ends(FarEnds[End]):
-    """All of this node."""
+    """The foreign devices that this node has open."""
 
     def __init__(self, places: Places, porter: Porter, asking: Asking) -> None:
         super().__init__(Kind.DEVICE, End, porter, asking)
         self._places = places
 
     async def open(self, wanted: Wanted, place: int, flags: int) -> tuple[int, bool]:
-        """Return a handle, and whether it has no offsets; raises OSError."""
+        """Return a handle, and whether the device has no offsets; raises OSError."""
         if end := self._find_opened(wanted.number):
             return self._handle(end), end.streams
         # The kernel may still know the name of a device whose node is gone.
@@ -64,12 +64,12 @@ class Ends(FarEnds[End]):
         return self._handle(end), end.streams
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that opens one end soon."""
+        """Cancel a pending open."""
         if owner := self._opening.get(wanted.number):
             self._porter.cancel_there(owner, Kind.DEVICE, wanted.number)
 
     async def close(self, handle: int) -> None:
-        """The last descriptor is closed: it returns when the device is."""
+        """Close the device after its last descriptor, and wait for the close."""
         if end := self._find(handle):
             await self._porter.close(end.home.owner, Kind.DEVICE, end.end)
             self._forget(end)

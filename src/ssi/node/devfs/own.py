@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What there is in /dev of this node's userland, for the others to show."""
+"""The contents of /dev in this node's userland, which other nodes show in /devfs."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from ssi.node.ics.answering import Call
 QUESTION = "device-look"
 
 FOLDERS_OF_FILES = frozenset({"shm", "mqueue", "hugepages"})
-"""What is in them are no devices."""
+"""Folders that contain no devices."""
 
 KINDS = frozenset({stat.S_IFDIR, stat.S_IFLNK, stat.S_IFCHR, stat.S_IFBLK})
 
 
 def look_at(root: Path, path: str, name: str) -> Look | None:
-    """Return what is at `path` below `root`, None if it is nothing to be shown; raises OSError."""
+    """Describe the file at `path` below `root`; None if /devfs omits its type; raises OSError."""
     whole = root / path
     status = whole.lstat()
     if stat.S_IFMT(status.st_mode) not in KINDS:
@@ -38,7 +38,7 @@ def look_at(root: Path, path: str, name: str) -> Look | None:
 
 
 def list_folder(root: Path, path: str) -> list[Look]:
-    """Return what is in a folder; raises OSError."""
+    """Return the entries of a folder; raises OSError."""
     if path in FOLDERS_OF_FILES:
         return []
     found = []
@@ -64,13 +64,13 @@ def _look(root: Path, path: str, *, inside: bool) -> tuple[Look | None, list[Loo
 
 
 class Own:
-    """Answers for this node."""
+    """Answers other nodes' questions about this node's /dev."""
 
     def __init__(self, find_root: Callable[[], Path]) -> None:
         self._find_root = find_root
 
     async def answer(self, call: Call) -> Message:
-        """Tell another node what is at a path, and what is in it."""
+        """Send another node the attributes of a path and, if asked, its entries."""
         path = check_path(wire.get_text(call.body, "path"))
         inside = wire.get_flag(call.body, "inside")
         try:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Places in /devfs: their numbers, and what is there."""
+"""Places in /devfs: their numbers and attributes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ TERMINAL_BITS = 12
 """A node's terminals have numbers from (node - 1) << 12 (image/ramdisk/tree/init)."""
 
 MAX_NUMBER = 8
-"""Digits that no terminal's number has."""
+"""A terminal's number has fewer digits than this."""
 
 
 def check_path(path: str) -> str:
@@ -42,19 +42,19 @@ def check_path(path: str) -> str:
 
 
 def terminal_node(name: str) -> int:
-    """Return the node of a terminal by its name in /dev/pts; 0 if it is none."""
+    """Return a terminal's node, given its name in /dev/pts; 0 for any other name."""
     return 1 + (int(name) >> TERMINAL_BITS) if name.isdigit() and len(name) < MAX_NUMBER else 0
 
 
 def encode_device(number: int) -> int:
-    """Return a device number as the kernel has it in 32 bits."""
+    """Return a device number in the kernel's 32-bit encoding."""
     major, minor = os.major(number), os.minor(number)
     return (minor & 0xFF) | (major << 8) | ((minor & ~0xFF) << 12)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Look:
-    """What stat and readlink show."""
+    """The results of stat and readlink for a file."""
 
     name: str
     mode: Annotated[int, range(0o200000)]
@@ -68,7 +68,7 @@ class Look:
 
     @classmethod
     def load(cls, message: Mapping[str, object]) -> Look:
-        """Read it from a message, or raise ProtocolError."""
+        """Read a Look from a message, or raise ProtocolError."""
         look = wire.load(cls, message)
         mode, name = look.mode, look.name
         if not stat.S_IFMT(mode) or "/" in name or "\0" in name or len(name) > MAX_NAME:
@@ -77,9 +77,9 @@ class Look:
 
 
 class Places:
-    """The kernel's numbers of nodes' paths, also those that a daemon before this one has given.
+    """The kernel's numbers for nodes' paths, including the numbers that an earlier ssid gave.
 
-    A negative node is that one's /dev as visitors have it.
+    A negative node stands for that node's /dev as its visitors see it.
     """
 
     def __init__(self, path: Path = FILE) -> None:
@@ -91,7 +91,7 @@ class Places:
                 try:
                     node, below = json.loads(line)
                 except ValueError:
-                    break  # that was being written
+                    break  # an earlier ssid left this line unfinished
                 self._add(int(node), str(below))
 
     def _add(self, node: int, path: str) -> int:

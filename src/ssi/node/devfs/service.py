@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""/devfs, as this node takes part in it."""
+"""This node's part of /devfs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ssi.node.process.device import Device
 
 
 class Devices:
-    """Shows the devices of all nodes here, and does what others want of this node's."""
+    """Shows the devices of all nodes here, and answers other nodes about this node's devices."""
 
     def __init__(
         self, ics: Ics, launcher: Launcher, asking: Asking, device: Device, shown: asyncio.Event
@@ -33,12 +33,12 @@ class Devices:
         ics.serve(own.QUESTION, Own(self._find_root).answer)
 
     def _find_root(self) -> Path:
-        """Return /dev as the userland has it, from where this daemon is."""
+        """Return the path by which ssid reaches the userland's /dev."""
         return Path(f"/proc/{self._launcher.pid}/root/dev")
 
     async def run(self) -> None:
         """Take part, once the root is mounted, until cancelled."""
         channel = await open_channel(self._launcher, DEVICES)
-        self._shown.set()  # who waits for it is to hear, too, that there is none
+        self._shown.set()  # waiters must also wake if there is no /devfs
         if channel:
             await channel.run(self._tree.answer)

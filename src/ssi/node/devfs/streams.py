@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Streams of other nodes: pipes and terminals that were passed on here by SCM_RIGHTS.
 
-Each has a name in /devfs that no listing shows, which the opener (native/porter/unixfiles.c) makes;
-it alone may open it. On its own node the porter has it.
+Each stream has an unlisted name in /devfs. The opener (native/porter/unixfiles.c) makes that name,
+and only the opener may open the stream. The porter of the stream's node holds the real descriptor.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ssi.node.proc.fuse import Attributes, Entry
 NUMBER_BITS = 48
 MAX_STREAM = 2**NUMBER_BITS - 1
 NAMED_S = 1e6
-"""The kernel forgets it when it is closed, and there is nobody to ask."""
+"""The kernel keeps a stream's attributes until the close: ssid has no source for newer ones."""
 
 _PLACE = 1 << 62
 _NODE_MASK = 0xFF
@@ -28,7 +28,7 @@ _NAME = re.compile(r"\.stream([1-9]\d{0,2})-([0-9a-f]{1,12})-([0-7]{1,6})-([0-9a
 
 
 def look_up(name: str) -> Entry | None:
-    """Return the entry of a stream's name; None if it is none."""
+    """Return the entry for a stream's name; None for any other name."""
     match = _NAME.fullmatch(name)
     if match is None or not 0 < int(match[1]) <= _NODE_MASK:
         return None
@@ -46,12 +46,12 @@ def is_stream(place: int) -> bool:
 
 
 def find_stream(place: int) -> tuple[int, int]:
-    """Return the node of a stream, and what it is called there."""
+    """Return a stream's node, and the stream's number on that node."""
     return place >> NUMBER_BITS & _NODE_MASK, place & MAX_STREAM
 
 
 def check_opener(thread: int) -> None:
-    """Raise OSError unless a thread is of the ramdisk, as nobody is but what belongs to us."""
+    """Raise OSError unless a thread is in the ramdisk's namespace, where only SSI runs."""
     space = Path(f"/proc/{thread}/ns/mnt").stat()
     if space.st_ino != Path("/proc/self/ns/mnt").stat().st_ino:
         raise OSError(errno.ENXIO, os.strerror(errno.ENXIO))

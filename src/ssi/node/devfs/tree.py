@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is in /devfs: a folder for each node that is up, with its devices in it.
+"""The contents of /devfs: a folder of devices for each node that is up.
 
-Beside these, where no listing shows it, a folder for each node that is /dev for those of its
-processes which run here (fuse-covered.patch). In it are that node's devices, but for what is alike
-everywhere or a matter of the kernel that the process runs on: that is this node's own. Of terminals
-the number tells whose they are. On its own node all is its own.
+Each node also has an unlisted folder, which is /dev for that node's processes that run here
+(fuse-covered.patch). The folder shows the home's devices, except that this node supplies the
+devices that are alike everywhere or belong to the running kernel. A terminal's number identifies
+its node. On the home itself all devices are local.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from ssi.node.proc.channel import answer_by
 from ssi.node.proc.fuse import Attributes, Entry, Op, Request
 
 SHORT_S = 1.0
-"""For so long the kernel need not ask again: what is opened is looked at anew, on its node."""
+"""How long the kernel caches an entry: the device's node looks the path up again on each open."""
 
 WITHIN_S = 5.0
 LISTED_S = 5.0
@@ -47,13 +47,13 @@ FOLDER = stat.S_IFDIR | 0o755
 NODE = re.compile(r"node([1-9]\d{0,3})")
 
 LONG_S = 1e6
-"""What is below the mount the kernel finds for itself: if it is gone, it hears so there."""
+"""For files below the mount: the kernel looks them up itself, and notices their removal there."""
 
 OWN = frozenset({
     "null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "tty", "ssi",
     "ptmx", "shm", "mqueue", "hugepages", "log", "fuse", "cuse", "net", "futexes", "notices",
 })  # fmt: skip
-"""What visitors have of the node that they are on."""
+"""The names that visitors get from the node on which they run."""
 
 TTY = "tty"
 
@@ -73,16 +73,16 @@ class Tree:
         self._asking = asking
         self._ics = ics
         self._listed: dict[int, tuple[float, list[Look]]] = {}
-        """What was read last of folders, for who reads on."""
+        """The last listing of each folder, for a reader that continues the listing."""
         self.answer = answer_by({
             Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.READLINK: self._read_link,
             Op.READDIRPLUS: self._list,
         })  # fmt: skip
 
-    # -- what there is ---------------------------------------------------------------------------
+    # -- lookups ---------------------------------------------------------------------------------
 
     async def _ask(self, node: int, path: str, *, inside: bool = False) -> tuple[Look, list[Look]]:
-        """Return what is at a path of a node, and what is in it; raises OSError."""
+        """Return the attributes and entries of a path on a node; raises OSError."""
         found = []
         body = {"path": path, "inside": inside}
         if not self._asking.is_alive(node):
@@ -158,17 +158,17 @@ class Tree:
     # -- /dev of visitors ------------------------------------------------------------------------
 
     def _is_own(self, home: int, path: str) -> bool:
-        """Tell whether a name of a node's /dev is this node's own for those of it who are here."""
+        """Tell whether this node supplies a name in the /dev of visitors from `home`."""
         above, _, name = path.rpartition("/")
         if above == TERMINALS:
             return name == "ptmx" or terminal_node(name) == self._asking.node
         return not above and path != TERMINALS and (home == self._asking.node or path in OWN)
 
     def _home_entry(self, home: int, path: str, look: Look) -> Entry:
-        """Return the entry of what is another node's."""
+        """Return the entry for a foreign file."""
         if not stat.S_ISDIR(look.mode):
             return self._entry(home, path, look)
-        # A folder has one name only: it is another one than in that node's own folder.
+        # A folder has only one name, so its number differs from the number under /devfs/nodeN.
         number = self._places.number_of(-home, path)
         attributes = Attributes(number, look.mode, 0, look.uid, look.gid, look.mtime_ns, links=2)
         return Entry(attributes, SHORT_S, SHORT_S)
@@ -183,7 +183,7 @@ class Tree:
         return Entry(attributes, LONG_S, LONG_S)
 
     async def _look_at_home(self, home: int, path: str) -> Entry:
-        """Return the entry of a name in a node's /dev for those of it who are here."""
+        """Return the entry for a name in the /dev of visitors from `home`."""
         if path in {"", TERMINALS}:
             return self._home_entry(home, path, _FOLDER)
         if self._is_own(home, path):
@@ -216,7 +216,7 @@ class Tree:
                     request.node, home, path, fresh=not request.reading[1]
                 )
             except OSError:
-                # Its node is lost; what is here can be used all the same.
+                # The home is lost; the local devices remain usable.
                 if not own:
                     raise
         others = {

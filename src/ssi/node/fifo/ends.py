@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ends of this node's processes whose pipes are on others: what is done to them is done there."""
+"""This node's ends of FIFOs whose pipes are on other nodes: the home performs the calls."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from ssi.node.state.state import State
 from ssi.node.tasks import Tasks
 
 LATE_S = 5.0
-"""A pipe whose node is dead, and which nobody has claimed by then, is the lowest node's affair."""
+"""The lowest member claims a dead node's pipe that no node has claimed within this time."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class End(FarEnd):
-    """One of them."""
+    """An end of a foreign FIFO."""
 
     name: str
     flags: int
@@ -37,7 +37,7 @@ class End(FarEnd):
 
 
 class Ends(FarEnds[End]):
-    """All of this node."""
+    """This node's ends of foreign FIFOs."""
 
     def __init__(self, homes: Homes, porter: Porter, asking: Asking, ics: Ics) -> None:
         super().__init__(Kind.FIFO, End, porter, asking, Lead.MOVES)
@@ -55,7 +55,7 @@ class Ends(FarEnds[End]):
         return await self._insist(number, self._homes, lambda: self._try_open(number, name, flags))
 
     async def _try_open(self, number: int, name: str, flags: int) -> int | None:
-        """Return the handle, or HERE; None if it is to be tried again."""
+        """Return the handle, or HERE; None if the caller should retry."""
         home = await self._homes.claim(name, errno.ENFILE)
         if home == self._homes.own and self._homes.stays_here(name):
             self._homes.enter(name, number)
@@ -70,7 +70,7 @@ class Ends(FarEnds[End]):
         return self._handle(self._add(number, home, named, name, flags))
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that opens one end soon."""
+        """Cancel a pending open."""
         if (node := self._opening.get(wanted.number)) is None:
             return
         self._given_up.add(wanted.number)
@@ -79,20 +79,20 @@ class Ends(FarEnds[End]):
                 await self._asking.ask(node, "fifo-cancel", {"number": wanted.number})
 
     async def close(self, handle: int) -> None:
-        """The last descriptor is closed: it returns when the end is."""
+        """Close the end after its last descriptor, and wait for the close."""
         if end := self._find(handle):
             end.closing = True
             await self._porter.close(end.home.owner, Kind.FIFO, end.end)
             self._forget(end)
 
     def end_pipe(self, number: int, name: str, opens: int) -> None:
-        """The kernel's own pipe is gone which so many opens were for."""
+        """Record that the kernel's own pipe is gone, which served `opens` opens."""
         self._homes.leave(name, number, opens)
 
     # -- after the death of a home ---------------------------------------------------------------
 
     def hear_changes(self, before: State, now: State) -> None:
-        """Claim what a dead node had: at once what is used here, later the rest, if we are to."""
+        """Claim a dead node's FIFOs: at once if used here, else later as the lowest member."""
         orphans = self._homes.list_orphans()
         for name in orphans & {end.name for end in self}:
             self._tasks.spawn(self._claim(name))
@@ -110,7 +110,7 @@ class Ends(FarEnds[End]):
                 await self._claim(name)
 
     async def _answer_ends(self, call: Call) -> Message:
-        """A node that takes over from a dead one asks what there is."""
+        """List this node's ends of a FIFO for the node that takes over from a dead home."""
         name = check_name(Table.FIFO, wire.get_text(call.body, "name"))
         boot = wire.get_text(call.body, "boot")
         ends = [
@@ -121,7 +121,7 @@ class Ends(FarEnds[End]):
         return {"ends": ends}
 
     async def _answer_attached(self, call: Call) -> Message:
-        """Take it where ends are now; return those that are closed meanwhile."""
+        """Record the ends' new home; return the ends that were closed meanwhile."""
         boot, closed = wire.get_text(call.body, "boot"), []
         for one in wire.get_objects(call.body, "ends"):
             named = wire.get_int(one, "end", 1, MAX_END)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""In which node's kernel the pipe of each FIFO is: in that of the first node where it was opened.
+"""The homes of FIFOs: the pipe is in the kernel of the first node that opened the FIFO.
 
-That node's own processes use the pipe as they would without a cluster, and nobody sees them do it.
-What is known of them: how many opens were let through (`enter`), and, once the pipe is gone, that
-all of them are over (`leave`). It is kept in a file, as the kernel tells it but once.
+The home's own processes use the pipe as without a cluster, unseen by ssid. ssid only counts the
+opens that were let through (`enter`), and learns that all are closed when the pipe is gone
+(`leave`). ssid keeps the counts in a file, as the kernel reports each event only once.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from ssi.node.tasks import Tasks
 
 FILE = Path("/run/ssi/fifos.json")
 LINGER_S = 5.0
-"""How long a pipe that nobody uses stays where it is: a script may open it again soon."""
+"""How long an unused pipe keeps its home: a script may reopen the FIFO soon."""
 
 REMEMBERED = 200
 
 
 class Homes(homes.Homes):
-    """All that this node knows of."""
+    """The homes of all FIFOs that this node knows."""
 
     def __init__(self, cluster: Cluster, path: Path = FILE) -> None:
         super().__init__(cluster, Table.FIFO)
@@ -39,13 +39,13 @@ class Homes(homes.Homes):
         self._own: collections.Counter[str] = collections.Counter()
         """Opens by this node's processes that are not known to be over."""
         self._heard: collections.deque[int] = collections.deque(maxlen=REMEMBERED)
-        """The kernel's last requests: one that it repeats is not counted twice."""
+        """The kernel's last requests, so that a repeated request does not count twice."""
         self._leaving: set[str] = set()
-        """Given up, which not all know yet."""
+        """The FIFOs whose release has not reached all nodes yet."""
         self._lingering: dict[str, asyncio.TimerHandle] = {}
         self._tasks = Tasks()
         self.is_used: Callable[[str], bool] = lambda _: False
-        """Whether others use a pipe of this node."""
+        """Whether other nodes use a pipe of this node."""
         with contextlib.suppress(OSError, ValueError, KeyError):
             saved = json.loads(path.read_text())
             self._own.update({check_name(Table.FIFO, name): n for name, n in saved["own"].items()})
@@ -64,17 +64,17 @@ class Homes(homes.Homes):
         return {name for name, home in self.all.items() if not self.is_alive(home)}
 
     async def settle(self, name: str) -> None:
-        """All ends are here."""
+        """Record that all ends of a FIFO are gathered here."""
         await self._gathering.release(name)
 
-    # -- who uses the pipes here -----------------------------------------------------------------
+    # -- users of the local pipes ----------------------------------------------------------------
 
     def enter(self, name: str, number: int) -> None:
-        """The request `number`, an open, is let through to the kernel's pipe."""
+        """Count the open request `number`, which ssid lets through to the kernel's pipe."""
         self._count(name, number, 1)
 
     def leave(self, name: str, number: int, opens: int) -> None:
-        """The request `number` says that the pipe is gone which so many opens were for."""
+        """Subtract `opens` opens, whose pipe the request `number` reports gone."""
         self._count(name, number, -opens)
         self.look(name)
 
@@ -83,20 +83,20 @@ class Homes(homes.Homes):
             return
         self._heard.append(number)
         self._own[name] += more
-        self._own += collections.Counter()  # forgets those that nobody uses
+        self._own += collections.Counter()  # drops the unused FIFOs
         replace_file(self._path, wire.encode({"own": self._own, "heard": list(self._heard)}))
 
     def _is_idle(self, name: str) -> bool:
         return not self._own[name] and not self.is_used(name)
 
     def look(self, name: str) -> None:
-        """If nobody uses the pipe any more, give it up after a while."""
+        """Release an unused pipe after a delay."""
         if self._is_idle(name) and name not in self._lingering:
             loop = asyncio.get_running_loop()
             self._lingering[name] = loop.call_later(LINGER_S, self._end_lingering, name)
 
     def look_at_all(self) -> None:
-        """A daemon begins: it is not known for how long pipes have been idle."""
+        """Check all local pipes: a new ssid does not know how long they have been idle."""
         for name in filter(self.is_here, self.all):
             self.look(name)
 
@@ -105,7 +105,7 @@ class Homes(homes.Homes):
         self.give_up(name)
 
     def give_up(self, name: str) -> bool:
-        """Give the pipe up if nobody uses it; return whether that is so."""
+        """Release the pipe if unused; return whether the release has begun."""
         if not self.stays_here(name) or not self._is_idle(name):
             return False
         self._leaving.add(name)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Pipes of this node that others use: their ends, which the porter has."""
+"""This node's pipes that other nodes use; the porter holds their ends."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FLAGS = os.O_ACCMODE | os.O_NONBLOCK
 
 
 class Pipes:
-    """All of this node."""
+    """This node's pipes that other nodes use."""
 
     def __init__(self, homes: Homes, porter: Porter, asking: Asking, ics: Ics) -> None:
         self._homes = homes
@@ -53,7 +53,7 @@ class Pipes:
             end.kind is Kind.FIFO and end.about == packed for end in self._porter.ends.values()
         )
 
-    # -- what others want ------------------------------------------------------------------------
+    # -- requests of other nodes -----------------------------------------------------------------
 
     async def _open(self, node: int, number: int, name: str, flags: int, how: int = 0) -> int:
         """Return a new end for a node, or a negative errno."""
@@ -85,13 +85,13 @@ class Pipes:
     # -- deaths ----------------------------------------------------------------------------------
 
     def hear_changes(self) -> None:
-        """Take over what is ours now."""
+        """Take over the FIFOs whose new home is this node."""
         for name in self._homes.list_gathering() - self._gathering:
             self._gathering.add(name)
             self._tasks.spawn(self._gather(name))
 
     async def _gather(self, name: str) -> None:
-        """Open here what nodes have open, before anybody goes on with it."""
+        """Reopen all nodes' ends of a FIFO here, before any node resumes its calls."""
         try:
             nodes = sorted(self._asking.alive)
             opened = {node: await self._open_for(node, name) for node in nodes}

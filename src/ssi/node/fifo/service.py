@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""FIFOs of the shared root, as this node takes part in them."""
+"""This node's service for the FIFOs of the shared root."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ssi.node.state.state import State
 
 
 class Fifos:
-    """Its parts, which know each other."""
+    """Connects the parts of the FIFO service."""
 
     def __init__(
         self, cluster: Cluster, ics: Ics, porter: Porter, asking: Asking, device: Device

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""System calls of System V IPC that are more than something done to an object.
+"""System V IPC calls that need more than an operation on one object.
 
-This daemon judges them; the rest the porter has done where the object is.
+ssid judges these calls; the porter forwards the other calls to the object's home.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ MSGGET, MSGCTL = 68, 71
 MOST_MEMORY = 2**63 - 1
 
 LIMITS = 3
-"""IPC_INFO: what it says is the same on every node."""
+"""IPC_INFO: the answer is the same on every node."""
 
 COUNTS = {Kind.SEMAPHORES: 19, Kind.QUEUE: 12, Kind.MEMORY: 14}
 """SEM_INFO and so on."""
@@ -44,20 +44,20 @@ BY_INDEX = {Kind.SEMAPHORES: 18, Kind.QUEUE: 11, Kind.MEMORY: 13}
 """SEM_STAT and so on."""
 
 BY_INDEX_ANY = {Kind.SEMAPHORES: 20, Kind.QUEUE: 13, Kind.MEMORY: 15}
-"""SEM_STAT_ANY and so on, of what one may not read either."""
+"""SEM_STAT_ANY and so on, which need no read permission."""
 
 LOCKING = {11, 12}
-"""SHM_LOCK and SHM_UNLOCK: the kernel says who may, and does nothing where nodes share."""
+"""SHM_LOCK and SHM_UNLOCK: the kernel checks permission, and does nothing if nodes share."""
 
 SIZE = 112
-"""Of struct shmid_ds."""
+"""The size of struct shmid_ds."""
 
 RESTARTS_ALWAYS = 513
-"""ERESTARTNOINTR: the call begins again, behind a signal's handler, too."""
+"""ERESTARTNOINTR: the call restarts, even after a signal handler."""
 
 
 class Calls:
-    """Judges them."""
+    """Judges System V IPC calls."""
 
     def __init__(
         self, places: Places, porter: Porter, objects: Objects, segments: Segments,
@@ -72,7 +72,7 @@ class Calls:
         self._listener = listener
 
     def serve(self, judges: dict[int, Judge]) -> None:
-        """Judge them from now on."""
+        """Register the judges of these calls."""
         for kind, number in zip(Kind, (SEMGET, MSGGET, SHMGET), strict=True):
             judges[number] = _ours(self._getting(kind))
         for kind, number in zip(Kind, (SEMCTL, MSGCTL, SHMCTL), strict=True):
@@ -114,7 +114,7 @@ class Calls:
         self, call: HeldCall, find: Callable[[], Awaitable[Home | None]],
         attempt: Callable[[Home], Awaitable[Verdict | None]],
     ) -> Verdict:  # fmt: skip
-        """Return what is attempted with the home of an object, whichever that is at last."""
+        """Repeat an attempt at the object's current home until a verdict comes."""
         while not self._listener.is_signalled(call):
             try:
                 home = await find()
@@ -128,13 +128,13 @@ class Calls:
         return Verdict(error=RESTARTS_ALWAYS)
 
     async def _get_there(self, home: Home, kind: Kind, words: Message) -> Verdict | None:
-        """Return what the home of a key says; None if it is not that any more."""
+        """Return the verdict of a key's home; None if the node is no longer the home."""
         answer = await self._asking.ask(home.node, "ipc-get", {**words, "boot": home.boot})
         if wire.get_flag(answer, "again"):
             return None
         result = wire.get_int(answer, "result", -4095, 2**31 - 1)
         if result >= 0 and kind is not Kind.MEMORY:
-            # Who knows an object has what it is.
+            # A node that knows an object keeps a snapshot.
             await self._porter.ask(home.owner, wishes.look(kind, result))
         return _read(result, b"")
 
@@ -150,7 +150,7 @@ class Calls:
         return find
 
     async def _attach(self, call: HeldCall) -> Verdict:
-        """Have it here, too; then the kernel goes on with it."""
+        """Bring the segment to this node, then let the kernel continue the call."""
         identifier, caller = call.int_at(0), read_caller(call.thread)
 
         async def attempt(home: Home) -> Verdict | None:
@@ -164,7 +164,7 @@ class Calls:
         return await self._at_home(call, self._finding(identifier), attempt)
 
     def _is_local(self, kind: Kind, identifier: int, command: int) -> bool:
-        """Tell whether it is about memory that only this node has; a removal is everybody's."""
+        """Tell whether a call concerns an unshared local segment; a removal concerns all nodes."""
         if kind is not Kind.MEMORY or command not in {SET, STAT} or identifier < 0:
             return False
         home = self._places.home_of(kind, identifier)
@@ -181,7 +181,7 @@ class Calls:
     async def _do_to_memory(
         self, call: HeldCall, identifier: int, command: int, caller: Caller, data: bytes = b""
     ) -> Verdict:
-        """Have its home say or set what a segment is."""
+        """Ask a segment's home to perform IPC_STAT or IPC_SET."""
         words = {
             "id": identifier, "command": command, "caller": caller,
             "data": wire.put_bytes(data),
@@ -218,7 +218,7 @@ class Calls:
         return control
 
     async def _look(self, call: HeldCall, kind: Kind, command: int, address: int) -> Verdict:
-        """Say of an object what IPC_STAT does, and return its identifier."""
+        """Perform IPC_STAT on the object at an index, and return its identifier."""
         caller = read_caller(call.thread)
         found = await self._indexes.find(kind, caller.pid, call.int_at(0))
         home = None if found is None else self._places.home_of(kind, found)
@@ -235,7 +235,7 @@ class Calls:
 
 
 def _ours(judge: Judge) -> Judge:
-    """Return what leaves those to the kernel that are in an IPC namespace of their own."""
+    """Wrap a judge so that the kernel handles callers in a private IPC namespace."""
     own = Path("/proc/self/ns/ipc").stat().st_ino
 
     async def judge_ours(call: HeldCall) -> Verdict:
@@ -243,7 +243,7 @@ def _ours(judge: Judge) -> Judge:
             if Path(f"/proc/{call.thread}/ns/ipc").stat().st_ino != own:
                 return GO_ON
         except OSError:
-            return GO_ON  # it has just been killed
+            return GO_ON  # the caller has just been killed
         return await judge(call)
 
     return judge_ours
@@ -254,7 +254,7 @@ def _read(result: int, data: bytes) -> Verdict:
 
 
 def _write(verdict: Verdict, address: int) -> Verdict:
-    """Have the caller find there what was read."""
+    """Return a verdict that writes its data to the caller's `address`."""
     if verdict.error:
         return verdict
     return dataclasses.replace(verdict, written=(address, verdict.data))

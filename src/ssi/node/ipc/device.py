@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Segments of System V shared memory that several nodes have, as this node's kernel has them.
+"""This kernel's System V shared memory segments that several nodes have.
 
-By /dev/segments of image/kernel/patches/shm-in-files.patch: each is of a file of the root.
+The interface is /dev/segments (image/kernel/patches/shm-in-files.patch). A file of the root backs
+each segment.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from ssi.common.wire import Natural, Word
 
 DEVICE = Path("/dev/segments")
 MOST = 4096
-"""SHMMNI: so many a kernel has."""
+"""SHMMNI: the most segments that a kernel has."""
 
 _BACK, _MAKE, _HOLD = 0x40085301, 0x40285302, 0x40085303
 _TOLD = struct.Struct("=ii6IiiQQQqqq")
@@ -29,12 +30,12 @@ _PAIR = struct.Struct("=ii")
 _RMID = 0
 Time = Annotated[int, range(-(2**63), 2**63)]
 DESTROYED = 0o1000
-"""SHM_DEST of its mode: it has been removed, and lasts as long as somebody has it attached."""
+"""SHM_DEST in the mode: the segment is removed, and lasts until its last detach."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Segment:
-    """One, as it is on one node. `nattch` are the attachments there, sizes are in bytes."""
+    """A segment on one node. `nattch` counts that node's attachments; sizes are in bytes."""
 
     id: Annotated[int, range(2**31)]
     key: Annotated[int, range(-(2**31), 2**31)]
@@ -44,7 +45,7 @@ class Segment:
     cuid: Word
     cgid: Word
     held: Word
-    """Whether this node is its home."""
+    """Whether this node is the segment's home."""
     cpid: Word
     lpid: Word
     size: Natural
@@ -56,12 +57,12 @@ class Segment:
 
     @property
     def is_removed(self) -> bool:
-        """Whether it goes with its last attachment."""
+        """Whether the segment goes with its last attachment."""
         return bool(self.mode & DESTROYED)
 
     @property
     def used_at(self) -> int:
-        """When it was attached or detached last."""
+        """The time of the last attach or detach."""
         return max(self.atime, self.dtime)
 
 
@@ -70,30 +71,30 @@ class Device:
 
     def __init__(self) -> None:
         self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
-        """Can be read from when something has changed since the last `list`."""
+        """Readable when a segment has changed since the last `list`."""
 
     def list(self) -> list[Segment]:
-        """Return all that there are."""
+        """Return all of this kernel's segments that are in files."""
         data = os.read(self.fd, MOST * _TOLD.size)
         return [Segment(*fields) for fields in _TOLD.iter_unpack(data)]
 
     def find(self, identifier: int) -> Segment | None:
-        """Return one."""
+        """Return the segment with this identifier."""
         return next((one for one in self.list() if one.id == identifier), None)
 
     def back(self, identifier: int, file: int) -> None:
-        """Put a segment of this node into a file, and hold it; waits, and raises OSError."""
+        """Move a local segment into a file and hold the segment; blocks, and raises OSError."""
         fcntl.ioctl(self.fd, _BACK, _PAIR.pack(identifier, file))
 
     def make(self, one: Segment, file: int) -> None:
-        """Make a segment of another node here, or give it its permissions; raises OSError."""
+        """Create a foreign segment here, or update its permissions; raises OSError."""
         packed = _TO_MAKE.pack(
             one.id, file, one.key, one.mode, one.uid, one.gid, one.cuid, one.cgid, one.size
         )
         fcntl.ioctl(self.fd, _MAKE, packed)
 
     def hold(self, identifier: int, *, held: bool) -> None:
-        """Have it stay when it is not used here; raises OSError."""
+        """Set whether a segment stays while unused on this node; raises OSError."""
         fcntl.ioctl(self.fd, _HOLD, _PAIR.pack(identifier, held))
 
 
@@ -105,7 +106,7 @@ def remove(identifier: int) -> None:
 
 
 def remove_all() -> None:
-    """Give the files back: they keep the root mounted. Nobody has a segment attached any more."""
+    """Release the files, which keep the root mounted. No segment is attached any more."""
     if not DEVICE.exists():
         return
     device = Device()

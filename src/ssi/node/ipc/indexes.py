@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The calls that go through all objects by an index: MSG_INFO, MSG_STAT and their like.
 
-An index is a place among the objects of all nodes, ordered by identifier, as they were when the
-process asked how many there are: one that removes each in turn misses none.
+An index is a position among the objects of all nodes, ordered by identifier, at the time when the
+process asked for their count. So a process that removes each object in turn misses none.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ TABLES = {
 }
 SEMAPHORE_LARGEST = 32767
 MESSAGE_SEGMENT, MESSAGE_SEGMENTS = 16, 0xFFFF
-"""What Linux says of them."""
+"""The values that Linux reports."""
 
 _MSGINFO = struct.Struct("=7iHxx")
 _SEMINFO = struct.Struct("=10i")
@@ -37,7 +37,7 @@ _SHM_INFO = struct.Struct("=i4x5Q")
 
 
 class Indexes:
-    """Of the objects of all nodes."""
+    """The indexes of the objects of all nodes."""
 
     def __init__(self, tables: Sysvipc) -> None:
         self._tables = tables
@@ -45,13 +45,13 @@ class Indexes:
         """Identifiers, by the process that has asked and the kind."""
 
     async def count(self, kind: Kind, pid: int) -> tuple[int, bytes]:
-        """Return the highest index and what MSG_INFO, SEM_INFO or SHM_INFO writes."""
+        """Return the highest index and the output of MSG_INFO, SEM_INFO or SHM_INFO."""
         text = (await self._tables.read(TABLES[kind])).decode()
         rows = sorted(
             ([int(field) for field in row.split()] for row in text.splitlines()[1:]),
             key=lambda row: row[IDENTIFIER],
         )
-        # Octal permissions read as decimals: nobody looks at them here.
+        # The octal permissions are parsed as decimals, but are not used here.
         self._known.pop((pid, kind), None)
         self._known[pid, kind] = [row[IDENTIFIER] for row in rows]
         while len(self._known) > MOST:

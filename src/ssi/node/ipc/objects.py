@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's objects, in so far as this daemon decides what becomes of them."""
+"""ssid's decisions about this node's System V IPC objects."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ logger = logging.getLogger(__name__)
 _UNDOER = struct.Struct("=II")
 
 MAKING_S, THROUGH_S = 5.0, 0.1
-"""How long one may take from being let through to having made its object, and usually takes."""
+"""The longest and the usual time that a process needs to create its object once let through."""
 
 
 class Objects:
-    """All of this node."""
+    """This node's System V IPC objects."""
 
     def __init__(
         self, places: Places, porter: Porter, segments: Segments, heirs: Heirs,
@@ -50,7 +50,7 @@ class Objects:
         self._heirs = heirs
         self._undoers = undoers
         self._making: dict[tuple[int, int], tuple[int, float]] = {}
-        """Keys whose objects processes of this node were let through to make: who, and when."""
+        """By key: the local process that was let through to create the object, and the time."""
         self._leaving: set[tuple[int, int]] = set()
         """Keys whose objects are being removed."""
         self._removing: set[int] = set()
@@ -65,9 +65,9 @@ class Objects:
     # -- keys ------------------------------------------------------------------------------------
 
     def let_make(self, kind: int, key: int, pid: int) -> bool:
-        """Let a process of this node through to get the object of a key, or make it.
+        """Let a local process through to get or create the object of a key.
 
-        False while that is being removed.
+        Return False while the object is being removed.
         """
         if (kind, key) in self._leaving:
             return False
@@ -77,13 +77,13 @@ class Objects:
         return True
 
     def _is_made(self, kind: int, key: int) -> bool:
-        """Tell whether somebody who was let through may not have got through yet."""
+        """Tell whether a process that was let through may still be creating the object."""
         made = self._making.get((kind, key))
         return made is not None and time.monotonic() - made[1] < MAKING_S
 
     @contextlib.contextmanager
     def _holding(self, kind: int, key: int) -> Iterator[None]:
-        """Let nobody through to a key meanwhile."""
+        """Let no process through to a key meanwhile."""
         self._leaving.add((kind, key))
         try:
             yield
@@ -91,7 +91,7 @@ class Objects:
             self._leaving.discard((kind, key))
 
     async def _release(self, kind: Kind, key: int) -> None:
-        """Give a key up, unless somebody has made another object of it; nobody is let through."""
+        """Release a key unless a new object has that key; call this within `_holding`."""
         _, when = self._making.get((kind, key), (0, 0.0))
         await asyncio.sleep(max(0.0, when + THROUGH_S - time.monotonic()))
         there = await self._porter.do_own(wishes.get(kind, key, 0, 0, ROOT))
@@ -114,7 +114,7 @@ class Objects:
             return {"again": True}
         if there.result == -errno.ENOENT and flags & CREAT:
             if not self._is_made(kind, key):
-                # Somebody wanted to make it, and has not; or it is gone without our having heard.
+                # The claiming process never created the object, or ssid missed the removal.
                 with self._holding(kind, key):
                     await self._release(kind, key)
             return {"again": True}
@@ -124,7 +124,7 @@ class Objects:
     # -- memory ----------------------------------------------------------------------------------
 
     async def _answer_memory(self, question: Question) -> Message:
-        """Say or set what a segment is, which other nodes' kernels may have as well."""
+        """Perform IPC_STAT or IPC_SET on a segment that other kernels may have as well."""
         if not self._is_here(question):
             return {"lost": True}
         identifier = wire.get_int(question.body, "id", 0, MAX_ID)
@@ -143,7 +143,7 @@ class Objects:
     # -- removal ---------------------------------------------------------------------------------
 
     def _hear_removal(self, removal: Frame) -> None:
-        """An object has been removed: whoever did that waits until nobody knows it any more."""
+        """Handle a removal: the caller waits until all nodes have forgotten the object."""
         if removal.end not in self._removing:
             self._removing.add(removal.end)
             self._tasks.spawn(self._remove(removal))
@@ -153,7 +153,7 @@ class Objects:
         key = as_int(removal.value)
         made = self._making.get((kind, key))
         if made and (self._places.own.owner, made[0]) == (removal.owner, removal.size):
-            del self._making[kind, key]  # whoever goes on to this has got through
+            del self._making[kind, key]  # the removing process has finished its get call
         with self._holding(kind, key):
             if kind is Kind.MEMORY:
                 await self._segments.hear_removal(identifier)
@@ -166,7 +166,7 @@ class Objects:
         self._porter.clear(removal)
 
     async def take(self, dead: list[Home]) -> Mapping[Table, list[str]]:
-        """Make those of dead nodes anew; return the names of what is here then."""
+        """Recreate the objects of dead nodes; return the names of the objects now here."""
         keys, objects = [], []
         for one in await self._heirs.gather(*dead):
             if made := await self._heirs.make(one):

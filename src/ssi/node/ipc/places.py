@@ -18,23 +18,23 @@ RANGE = Path("/proc/sys/kernel/ipc_range")
 
 RANGE_SHIFT, RANGES = 14, 1024
 LIVES = 8
-"""A range is `node * LIVES` and one of so many lives: what identifiers a node gives in this one."""
+"""A node gives identifiers from one range in each boot: `node * LIVES` plus less than LIVES."""
 
 MAX_ID = 2**31 - 1
 
 
 def key_name(kind: int, key: int) -> str:
-    """Return what an object with a key is called."""
+    """Return a key's name in the replicated state."""
     return f"{kind}-{key & 0xFFFFFFFF:08x}"
 
 
 def object_name(kind: int, identifier: int) -> str:
-    """Return what an object is called."""
+    """Return an object's name in the replicated state."""
     return f"{kind}-{identifier}"
 
 
 def range_of(identifier: int) -> int:
-    """Return whose range an identifier is from."""
+    """Return the range of an identifier."""
     return identifier >> RANGE_SHIFT & (RANGES - 1)
 
 
@@ -57,7 +57,7 @@ def claim_range(cluster: Cluster) -> None:
 
 
 class Places(Homes):
-    """Those of a node's objects that have moved, and all others by their ranges."""
+    """The homes of objects: by name for a moved object, by range for all others."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster, Table.MOVED)
@@ -70,5 +70,5 @@ class Places(Homes):
         return moved or self._ranges.all.get(str(range_of(identifier)))
 
     async def remove(self, kind: int, identifier: int) -> None:
-        """An object is no more."""
+        """Forget the home of a removed object."""
         await self.release(object_name(kind, identifier))

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Segments of System V shared memory: memory of one node, until another one attaches it.
+"""System V shared memory: a segment is one node's memory until another node attaches it.
 
-Then its home puts it into a file of the root, and each node that attaches it has a segment of its
-own with the same identifier, of the same file (device.py). The home's stays until nobody has it
-attached anywhere. Nothing is known here that kernels and the folder do not know: a daemon that
-comes after one that was killed looks there.
+Then the home moves the segment into a file of the root. Each attaching node creates its own segment
+with the same identifier and file (device.py). The home's segment stays until the last detach on any
+node. All state is in the kernels and the folder, where a restarted ssid finds it.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ logger = logging.getLogger(__name__)
 
 PAGE = 4096
 LINGER_S = 1.0
-"""Who has been let through to attach one has done so in that time."""
+"""A process that was let through attaches its segment within this time."""
 ASKED_S = 2.0
 
 _ABOUT = struct.Struct("=qqqiiQ")
@@ -48,7 +47,7 @@ _ABOUT_AT = 56
 
 
 class Segments:
-    """Those that this node has of what several nodes have."""
+    """This node's part of the segments that several nodes have."""
 
     def __init__(
         self, cluster: Cluster, places: Places, porter: Porter, asking: Asking, ics: Ics
@@ -61,9 +60,9 @@ class Segments:
         self._backing = asyncio.Lock()
         self._look = asyncio.Event()
         self._used: dict[int, float] = {}
-        """When somebody was let through to attach one, here or elsewhere."""
+        """By segment: when a process of any node was last let through to attach."""
         self._had: set[int] = set()
-        """Those that were here when they were looked at last."""
+        """The segments that were here at the last check."""
         ics.serve("ipc-share", self._answer_share)
         ics.serve("ipc-attached", self._answer_attached)
         ics.serve("ipc-segments", self._answer_segments)
@@ -112,7 +111,7 @@ class Segments:
         return {"lost": False, "error": 0, "segment": one}
 
     def _share(self, identifier: int, about: bytes) -> Segment:
-        """Put it into a file, if it is not; raises OSError."""
+        """Move a segment into a file, unless already done; raises OSError."""
         if not (one := self._kernel.find(identifier)):
             size = int.from_bytes(about[48:56], "little")
             file, path = self._make_file(identifier, -(-size // PAGE) * PAGE)
@@ -120,7 +119,7 @@ class Segments:
                 self._kernel.back(identifier, file)
             except OSError as error:
                 path.unlink(missing_ok=True)
-                # An earlier daemon, which was killed meanwhile, may have had it done.
+                # An earlier ssid may have moved the segment before being killed.
                 if error.errno != errno.EEXIST:
                     raise
             finally:
@@ -131,7 +130,7 @@ class Segments:
         return one
 
     def _make_file(self, identifier: int, size: int) -> tuple[int, Path]:
-        """Make it, with a name by which it is known what it is of."""
+        """Create a segment's file, with a name that identifies the segment."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         path = self._folder / f"{identifier}-new-{os.urandom(6).hex()}"
         file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -144,7 +143,7 @@ class Segments:
             raise
 
     async def complete(self, identifier: int, about: bytes) -> bytes:
-        """Return what IPC_STAT says at the home, with what is on all other nodes."""
+        """Return the home's IPC_STAT data, merged with the figures of all other nodes."""
         if not self.is_shared(identifier):
             return about
         atime, dtime, ctime, cpid, lpid, nattch = _ABOUT.unpack_from(about, _ABOUT_AT)
@@ -159,12 +158,12 @@ class Segments:
         return bytes(room)
 
     async def tell_permissions(self, identifier: int) -> None:
-        """They are others than they were: the other nodes' kernels go by them as well."""
+        """Send a segment's changed permissions to the other nodes, whose kernels enforce them."""
         if one := self._kernel.find(identifier):
             await self._ask_others("ipc-permissions", {"segment": one})
 
     async def hear_removal(self, identifier: int) -> None:
-        """One of this node has been removed: by all, and gone unless it is attached."""
+        """Spread a local segment's removal to all nodes; destroy the segment unless attached."""
         if self.is_shared(identifier):
             await self._tell_gone(identifier)
             await self._let_go(identifier)
@@ -174,7 +173,7 @@ class Segments:
         await self._ask_others("ipc-segment-gone", {"id": identifier})
 
     async def _let_go(self, identifier: int) -> None:
-        """Have it destroyed, if it was removed and nobody has it any more."""
+        """Destroy a removed segment that no process has attached."""
         async with self._backing:
             one = self._kernel.find(identifier)
             if not one or not one.is_removed or one.nattch or self._is_used(identifier):
@@ -183,12 +182,12 @@ class Segments:
                 async with asyncio.timeout(ASKED_S):
                     attached = await self._ask_attached(identifier)
             except TimeoutError:
-                # Who shares a segment waits for us: a daemon that is away is asked again later.
+                # `_answer_share` waits for this lock, so an absent ssid is asked again later.
                 self._used[identifier] = time.monotonic()
                 return
             if any(other.nattch for other in attached):
                 return
-            # By a thread: the last reference to a file of the root may go with it.
+            # In a thread: the call may drop the last reference to a file of the root.
             await asyncio.to_thread(self._kernel.hold, identifier, held=False)
             if self._kernel.find(identifier):
                 return
@@ -205,13 +204,13 @@ class Segments:
         return [*(await self._asking.ask_all(self._asking.others, name, words)).values()]
 
     async def _ask_attached(self, identifier: int) -> list[Segment]:
-        """Return what the other nodes have of one."""
+        """Return a segment's state on each other node."""
         return _read(await self._ask_others("ipc-attached", {"id": identifier}))
 
     async def bring(self, home: Home, identifier: int, caller: Caller) -> int | None:
-        """Have a segment of `home` here, too, if the caller may read it; return an error number.
+        """Bring a segment of `home` here if the caller has read access; return an errno.
 
-        None if `home` is not that any more; raises NodeLost.
+        Return None if the node is no longer the home; raises NodeLost.
         """
         words = {"boot": home.boot, "id": identifier, "caller": caller}
         answer = await self._asking.ask(home.node, "ipc-share", words)
@@ -239,7 +238,7 @@ class Segments:
             os.close(file)
 
     async def _answer_gone(self, question: Question) -> Message:
-        """Forget what its home has removed."""
+        """Forget a segment that its home has removed."""
         identifier = wire.get_int(question.body, "id", 0, MAX_ID)
         one = self._kernel.find(identifier)
         if one and not one.held:
@@ -271,7 +270,7 @@ class Segments:
         return self._places.home_of(Kind.MEMORY, identifier)
 
     async def take(self, dead: list[Home]) -> list[Segment]:
-        """Be the home of those that somebody has of dead nodes; return them."""
+        """Become the home of dead nodes' segments that a live node has; return the segments."""
         found: dict[int, Segment] = {}
         nodes = [*self._asking.others, self._asking.node]
         for home in dead:
@@ -288,15 +287,15 @@ class Segments:
                 logger.warning("shared memory %d: %s", one.id, error)
         return taken
 
-    # -- what is not used any more ---------------------------------------------------------------
+    # -- unused segments -------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """See to it that nothing stays that nobody uses, until cancelled."""
+        """Clean up unused segments and files, until cancelled."""
         loop = asyncio.get_running_loop()
         loop.add_reader(self._kernel.fd, self._hear)
         self._hear()
         try:
-            # Whoever was before this daemon may have been told of something.
+            # The previous ssid may have received a change without passing the change on.
             await self._ask_others("ipc-left", {})
             while True:
                 with contextlib.suppress(TimeoutError):
@@ -312,7 +311,7 @@ class Segments:
         self._look.set()
 
     def look_again(self) -> None:
-        """Nodes have gone, or objects have another home."""
+        """Schedule a check after nodes have gone or objects have changed their home."""
         self._look.set()
 
     async def _tidy(self) -> None:
@@ -332,7 +331,7 @@ class Segments:
             await asyncio.to_thread(self._remove_files)
 
     def _remove_files(self) -> None:
-        """Remove what is of nothing that there is: left by somebody who died."""
+        """Remove the files without a segment, which a dead node or ssid left behind."""
         with contextlib.suppress(FileNotFoundError):
             here = {self._path(one).name for one in self._kernel.list()}
             for path in self._folder.iterdir():
@@ -347,7 +346,7 @@ def _read(answers: Iterable[Message]) -> list[Segment]:
 
 
 def _what_to_say(error: OSError) -> int:
-    """Return what who attaches a segment is told."""
+    """Return the errno for the caller of shmat."""
     match error.errno:
         case errno.EINVAL | errno.EIDRM | errno.ENOENT:
             return errno.EINVAL

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""System V IPC, as this node takes part in it."""
+"""This node's System V IPC service."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from ssi.node.state.state import State
 
 
 class Ipc:
-    """Its parts, which know each other."""
+    """Connects the parts of the System V IPC service."""
 
     def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace, taking: Taking) -> None:
         self._porter = porter = space.porter

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes of this node that use SEM_UNDO on others, which hear when one ends.
+"""Local processes that use SEM_UNDO on other nodes: ssid reports each exit to the nodes.
 
-The porter makes a file for each, where the next daemon finds those that this one has watched.
+The porter makes a file for each process, so the next ssid finds the processes to watch.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ FOLDER = Path("/run/ssi/undo")
 
 
 class Undoers:
-    """All of this node."""
+    """This node's processes that use SEM_UNDO on other nodes."""
 
     def __init__(self, porter: Porter, asking: Asking, ics: Ics, folder: Path = FOLDER) -> None:
         self._porter = porter
@@ -41,7 +41,7 @@ class Undoers:
         ics.serve("ipc-ends", self._answer_ends)
 
     def take_over(self) -> None:
-        """Watch those of the daemon before this one."""
+        """Watch the processes that the previous ssid watched."""
         for path in self._folder.iterdir():
             if int(path.name) not in self._living:
                 self._watch(int(path.name))
@@ -59,19 +59,19 @@ class Undoers:
             await wait_status(pid)
         self._living.discard(pid)
         ended = Frame(Type.CALL, Kind.IPC, Operation.ENDED, value=pid)
-        # This node, too: objects of a dead one may be here.
+        # Tell this node too, which may have the objects of a dead node.
         nodes = self._asking.alive | {self._asking.node}
         await asyncio.gather(*(self._porter.ask(self._porter.owner(n), ended) for n in nodes))
         path.unlink(missing_ok=True)
 
-    # -- objects that are made anew --------------------------------------------------------------
+    # -- recreated objects -----------------------------------------------------------------------
 
     async def _answer_ends(self, call: Call) -> Message:
         pids = wire.get_ints(call.body, "pids", 1, MAX_PID)
         return {"ended": [pid for pid in pids if pid not in self._living]}
 
     async def settle(self, undoers: list[tuple[int, int]]) -> None:
-        """Have undone what processes of other nodes would undo, if they have ended meanwhile."""
+        """Apply the SEM_UNDO adjustments of foreign processes that have ended meanwhile."""
         nodes = {self._porter.owner(node): node for node in self._asking.alive}
         for owner, pid in undoers:
             if owner in nodes and await self._has_ended(nodes[owner], pid):
@@ -86,7 +86,7 @@ class Undoers:
 
 
 def _is_same(pid: int, path: Path) -> bool:
-    """Tell whether a process lives of which a daemon has noted when it started, if one has."""
+    """Tell whether a process is alive, with the start time that ssid recorded, if any."""
     try:
         text = path.read_text()
         return start_of(pid) == json.loads(text) if text else bool(start_of(pid))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Has the porter know where objects are: it does to them there what this node's processes want."""
+"""Tells the porter the homes of objects, to which the porter forwards local processes' calls."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from ssi.node.state.objects import Home, Objects, Table
 
 
 class Ways:
-    """All that the porter has been told."""
+    """The homes that ssid has sent to the porter."""
 
     def __init__(self, porter: Porter) -> None:
         self._porter = porter
         self._told: dict[int, Home] = {}
 
     def tell(self, objects: Objects) -> None:
-        """Tell it what has changed: first where objects are that have moved alone."""
+        """Send the changed homes to the porter, first for the objects that have moved alone."""
         moved, ranges = objects.homes[Table.MOVED], objects.homes[Table.RANGE]
         ends = {end_of(*map(int, name.split("-"))): home for name, home in moved.items()}
         ends |= {end_of(ANY, int(name)): home for name, home in ranges.items()}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this daemon wants done to objects, as the porter has it (native/porter/ipc.c)."""
+"""ssid's calls on System V IPC objects, as frames for the porter (native/porter/ipc.c)."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ CREAT, EXCL = 0o1000, 0o2000
 RMID, SET, STAT = 0, 1, 2
 
 ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
-"""In whose name this daemon asks."""
+"""The IDs for ssid's own calls."""
 
 _WORD = 2**32 - 1
 
 
 class Kind(enum.IntEnum):
-    """Of objects."""
+    """The kind of a System V IPC object."""
 
     SEMAPHORES = 0
     QUEUE = 1
@@ -31,12 +31,12 @@ ANY = 3
 
 
 def end_of(kind: int, identifier: int) -> int:
-    """Return what porters call an object."""
+    """Return the porters' number for an object."""
     return kind << 32 | identifier & _WORD
 
 
 def split_end(end: int) -> tuple[Kind, int]:
-    """Return its kind and its identifier."""
+    """Return an object's kind and identifier."""
     return Kind(end >> 32), end & _WORD
 
 
@@ -48,17 +48,17 @@ def _wish(operation: Operation, end: int, caller: Caller, data: bytes, **fields:
 
 
 def get(kind: Kind, key: int, size: int, flags: int, caller: Caller) -> Frame:
-    """Return the wish to find the object of a key."""
+    """Return the call that finds the object of a key."""
     return _wish(Operation.GET, end_of(kind, key), caller, b"", value=flags, result=size)
 
 
 def control(
     kind: Kind, identifier: int, command: int, caller: Caller = ROOT, data: bytes = b""
 ) -> Frame:
-    """Return the wish for one of semctl() and its like."""
+    """Return the call for semctl(), msgctl() or shmctl()."""
     return _wish(Operation.CONTROL, end_of(kind, identifier), caller, data, value=command)
 
 
 def look(kind: Kind, identifier: int) -> Frame:
-    """Return the wish to have a copy of an object."""
+    """Return the call that fetches an object's snapshot."""
     return _wish(Operation.LOOK, end_of(kind, identifier), ROOT, b"")

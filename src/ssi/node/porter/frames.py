@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this daemon and its porter say to each other. native/porter/frame.h is the same in C."""
+"""The frames between ssid and its porter. native/porter/frame.h is the same in C."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ MOST_IO = 256 * 1024
 """Bytes read or written at once."""
 
 MOST_DATA = 128 * 1024 + 4096
-"""In a packet."""
+"""The limit for the data of a packet."""
 
 TOKEN_BYTES = 32
 SUB_BITS = 20
 FRAME_GHOST = (1 << SUB_BITS) - 1
-"""In the place of a descriptor's number: the ghost that has it."""
+"""Stands in place of a descriptor's number for the ghost itself."""
 
 KIND_SHIFT = 56
-"""Of a handle of /dev/ssi."""
+"""The position of the kind in a handle of /dev/ssi."""
 
 _GHOST_BITS = 43
 
@@ -33,7 +33,7 @@ _PEER = struct.Struct(f"=I4s{TOKEN_BYTES}s{TOKEN_BYTES}s")
 
 
 class Type(enum.IntEnum):
-    """Of a frame."""
+    """The type of a frame."""
 
     CALL = 1
     ANSWER = 2
@@ -56,7 +56,7 @@ class Type(enum.IntEnum):
 
 
 class Kind(enum.IntEnum):
-    """Of an object; of a handle of /dev/ssi the upper bits."""
+    """The kind of an object; also the upper bits of a handle of /dev/ssi."""
 
     FILE = 0
     PROCESS = 1
@@ -69,7 +69,7 @@ class Kind(enum.IntEnum):
 
 
 class Operation(enum.IntEnum):
-    """What is done to an object."""
+    """An operation on an object."""
 
     OPEN = 1
     CLOSE = 2
@@ -101,7 +101,7 @@ class Operation(enum.IntEnum):
 
 
 class Flag(enum.IntFlag):
-    """Of a call."""
+    """The flags of a call."""
 
     NONBLOCK = 1
     STANDS = 2
@@ -113,17 +113,19 @@ class Flag(enum.IntFlag):
 
 
 class About(enum.IntFlag):
-    """What the porter says of a request."""
+    """The porter's flags on a kernel request."""
 
     IN_BACKGROUND = 1
-    """The terminal that it is about is in the hands of others."""
+    """Another process group has the request's terminal."""
     OF_GHOST = 2
-    """Its thread is a ghost, in whose name it is asked: who asks on another node is to be stopped,
-    and the answer is EREMOTEIO."""
+    """A holder calls for a ghost, and the request names the ghost as its thread.
+
+    ssid answers EREMOTEIO if the foreign caller is to be stopped.
+    """
 
 
 class Lead(enum.IntFlag):
-    """Of where a handle leads."""
+    """The flags of a LEAD frame."""
 
     MOVES = 1
     DECIDED = 2
@@ -132,7 +134,7 @@ class Lead(enum.IntFlag):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Frame:
-    """One of them. `result` is the offset of a call."""
+    """A frame. In a call, `result` is the offset."""
 
     type: Type
     kind: Kind = Kind.FILE
@@ -146,7 +148,7 @@ class Frame:
     size: int = 0
     data: bytes = b""
     kept: int = 0
-    """So many of its last bytes say what the object is now (snapshots.py)."""
+    """The length of the snapshot at the end of `data` (snapshots.py)."""
 
     def pack(self) -> bytes:
         """Return the packet."""
@@ -158,7 +160,7 @@ class Frame:
 
     @classmethod
     def unpack(cls, packet: bytes) -> Frame:
-        """Read it, or raise ProtocolError."""
+        """Parse a packet, or raise ProtocolError."""
         if len(packet) < SIZE:
             raise ProtocolError(f"a frame of {len(packet)} bytes")
         _, kind, of, operation, flags, owner, value, number, end, result, size, kept = (
@@ -171,13 +173,13 @@ class Frame:
 
     @property
     def snapshot(self) -> bytes:
-        """What the object is now."""
+        """The object's snapshot."""
         return self.data[len(self.data) - self.kept :]
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Peer:
-    """A node that lives, and what it and this one say to each other to be let in."""
+    """A live node, and the tokens by which its porter and this node's porter authenticate."""
 
     owner: int
     address: str
@@ -194,5 +196,5 @@ def pack_peers(peers: Iterable[Peer]) -> bytes:
 
 
 def end_of(ghost: str, fd: int) -> int:
-    """Return what a ghost's descriptor is called, given what the ghost is."""
+    """Return the end number of a ghost's descriptor, given the ghost's key."""
     return (int(ghost, 16) & (1 << _GHOST_BITS) - 1) << SUB_BITS | fd

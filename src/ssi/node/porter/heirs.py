@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Objects of a node that has died: its heir makes them anew, as they were last seen.
+"""Objects of a dead node: the heir recreates each object from its latest snapshot.
 
-The node that used one last has it as it was then. What only the dead node used is gone with it.
+The node that used an object last has that snapshot. Objects that only the dead node used are lost.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ logger = logging.getLogger(__name__)
 MAX_NUMBER = 2**64 - 1
 MAX_SIZE = 128 * 1024
 MAX_LISTED = 500
-"""So many fit an answer."""
+"""The number of objects that fit in an answer."""
 
 PIECE = 32 * 1024
-"""What goes between daemons at once."""
+"""The bytes of a snapshot in one ICS answer."""
 
 
 class Heirs:
-    """This node as one of them, for one kind of object."""
+    """This node as an heir, for one kind of object."""
 
     def __init__(
         self, kind: Kind, snapshots: Snapshots, porter: Porter, cluster: Cluster, asking: Asking,
@@ -55,12 +55,12 @@ class Heirs:
         state = self._cluster.known
         return state is not None and not home.is_alive(state.view)
 
-    # -- who knows them --------------------------------------------------------------------------
+    # -- serving snapshots -----------------------------------------------------------------------
 
     async def _answer_list(self, call: Call) -> Message:
         dead = wire.get(call.body, "dead", Home)
         after = wire.get_int(call.body, "after", 0, MAX_NUMBER)
-        # From then on nothing that it has said is believed here.
+        # Once the node counts as dead here, the porter accepts no more of its snapshots.
         await self._cluster.wait_known()
         await self._cluster.changes.wait_for(lambda: self._is_over(dead))
         await self._porter.settle()
@@ -86,10 +86,10 @@ class Heirs:
         self._snapshots.forget(wire.get_int(call.body, "object", 0, MAX_NUMBER))
         return {}
 
-    # -- who takes them --------------------------------------------------------------------------
+    # -- taking objects over ---------------------------------------------------------------------
 
     async def gather(self, *dead: Home) -> list[Snapshot]:
-        """Return the latest that any node has of each object of dead ones: the latest first."""
+        """Return the latest snapshot on any node of each object of dead nodes, newest first."""
         latest: dict[int, tuple[int, int]] = {}
         for node, home in itertools.product([*self._asking.others, self._asking.node], dead):
             with contextlib.suppress(SsiError):
@@ -99,7 +99,7 @@ class Heirs:
         return sorted((one for one in found if one), key=lambda one: one.version, reverse=True)
 
     async def _list(self, node: int, dead: Home) -> list[tuple[int, int]]:
-        """Return what objects a node knows, and of which version; raises SsiError."""
+        """Return the objects and versions of a node's snapshots; raises SsiError."""
         listed: list[tuple[int, int]] = []
         while True:
             words = {"dead": dead, "after": listed[-1][0] if listed else 0}
@@ -131,7 +131,7 @@ class Heirs:
         return None
 
     async def make(self, one: Snapshot, value: int = 0) -> Frame | None:
-        """Make an object anew here, and have the others know it; None if it cannot be."""
+        """Recreate an object here and send its snapshot to the other nodes; None on failure."""
         if not one.is_whole:
             logger.warning("%s %x had too much in it to be kept", self._name, one.object)
             return None
@@ -144,17 +144,17 @@ class Heirs:
         return made
 
     async def tell(self, snapshot: bytes) -> None:
-        """Have the others know what an object of this node is."""
+        """Send the snapshot of a local object to the other nodes."""
         keep = Frame(
             Type.CALL, self._kind, Operation.KEEP, Flag.FORGOTTEN, data=snapshot
         )  # fmt: skip
         owners = [self._porter.owner(node) for node in self._asking.others]
         await asyncio.gather(*(self._porter.ask(owner, keep) for owner in owners))
 
-    # -- what is gone ----------------------------------------------------------------------------
+    # -- removed objects -------------------------------------------------------------------------
 
     async def forget(self, number: int) -> None:
-        """Have all others forget an object: it must not come back with this node's death."""
+        """Make all nodes forget an object, so that no heir recreates it if this node dies."""
         self._snapshots.forget(number)
         if self._snapshots.take_copied(number):
             others, words = self._asking.others, {"object": number}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where objects of one kind are, as this node knows it."""
+"""The homes of the objects of one kind, as known to this node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CHANGE_S = 0.1
 
 
 class Homes:
-    """Those of a table."""
+    """The homes in one table of the replicated state."""
 
     def __init__(self, cluster: Cluster, table: Table) -> None:
         self._cluster = cluster
@@ -26,7 +26,7 @@ class Homes:
 
     @property
     def own(self) -> Home:
-        """This life of this node."""
+        """This node in its current boot."""
         return Home(self._cluster.node, self._cluster.boot)
 
     @property
@@ -35,7 +35,7 @@ class Homes:
 
     @property
     def view(self) -> View:
-        """Who lives."""
+        """The current view."""
         return self._cluster.known.view if self._cluster.known else View()
 
     @property
@@ -44,45 +44,45 @@ class Homes:
         return sorted(self.view.alive - {self._cluster.node})
 
     def is_alive(self, home: Home) -> bool:
-        """Tell whether that life of a node has not ended."""
+        """Tell whether a home's node still runs in the same boot."""
         return home.is_alive(self.view)
 
     def is_lowest(self) -> bool:
-        """Tell whether this is the member that does what no other one is there for."""
+        """Tell whether this node is the lowest member, which does the unassigned work."""
         return self._cluster.node == min(self.view.members, default=0)
 
     @property
     def all(self) -> Known:
-        """Where each is, or was before its node died."""
+        """The home of each object, including dead homes."""
         return self._objects.homes[self._table]
 
     def find(self, name: str) -> Home | None:
-        """Return where one is, if that node lives."""
+        """Return an object's home, if that node is alive."""
         home = self.all.get(name)
         return home if home and self.is_alive(home) else None
 
     def is_here(self, name: str) -> bool:
-        """Tell whether it is this node that has one, or makes it."""
+        """Tell whether this node has an object or is creating that object."""
         return self.all.get(name) == self.own
 
     def is_moving(self, name: str) -> bool:
-        """Tell whether one's node is dead, and an heir may make it anew."""
+        """Tell whether an object's home is dead and an heir may recreate the object."""
         return self._objects.is_moving(self._table, name, self.view)
 
     def follow(self, home: Home) -> Home | None:
-        """Return where that is now what a home had; None: it is gone with it."""
+        """Return the node that has a home's objects now; None if the objects are lost."""
         return self._objects.follow(home, self.view)
 
     async def wait_change(self) -> None:
-        """Wait until something may be different: of some changes nobody tells."""
+        """Wait for a change, or for a short time: some changes come without a notification."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CHANGE_S):
                 await self._cluster.changes.wait()
 
-    # -- what becomes of them --------------------------------------------------------------------
+    # -- claims and releases ---------------------------------------------------------------------
 
     def propose(self, operation: str, name: str) -> None:
-        """Have this node claim or release one, some time soon."""
+        """Propose that this node claim or release a name, without waiting."""
         words = {**dataclasses.asdict(self.own), "table": self._table, "name": name}
         self._cluster.propose("objects", operation, **words)
 
@@ -90,9 +90,9 @@ class Homes:
         return name not in self.all and len(self.all) >= MOST[self._table]
 
     async def claim(self, name: str, full: int = errno.ENOSPC) -> Home | None:
-        """Return where one is: here, if it was nowhere; None: it moves.
+        """Return an object's home, claiming a free name for this node; None if an heir is due.
 
-        Raises OSError, with the error number `full` if there are too many.
+        Raises OSError, with the error number `full` if the table is full.
         """
 
         def is_decided() -> bool:
@@ -106,7 +106,7 @@ class Homes:
         return self.find(name)
 
     async def release(self, name: str) -> None:
-        """One is not here any more; return when that is known here."""
+        """Release a name; return when this node's replica shows the release."""
         if self.is_here(name):
             self.propose("release", name)
             await self._cluster.changes.wait_for(lambda: not self.is_here(name))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this node's processes have open on other nodes, as the next daemon is to know it."""
+"""The foreign objects that this node's processes have open, saved for the next ssid."""
 
 from __future__ import annotations
 
@@ -25,26 +25,26 @@ MAX_END = 2**63 - 1
 
 
 def handle_of(kind: Kind, serial: int) -> int:
-    """Return what the kernel calls one."""
+    """Return the kernel's handle for an end."""
     return kind << KIND_SHIFT | serial
 
 
 def kind_of(handle: int) -> Kind:
-    """Return what a handle is of."""
+    """Return the kind of a handle's object."""
     return Kind(handle >> KIND_SHIFT)
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class FarEnd:
-    """What one or more descriptors of this node are of."""
+    """The foreign object behind one or more descriptors of this node."""
 
     serial: int
-    """What it is called here: the low part of the kernel's handle."""
+    """The end's number on this node: the low part of the kernel's handle."""
     number: int
-    """Of the request that opened it."""
+    """The number of the request that opened the end."""
     home: Home
     end: int
-    """What it is called there."""
+    """The end's number at the home."""
 
 
 EndT = TypeVar("EndT", bound=FarEnd)
@@ -52,7 +52,7 @@ T = TypeVar("T")
 
 
 class FarEnds(Generic[EndT]):
-    """All of a kind that this node has, each in a file for the next daemon."""
+    """This node's ends of one kind, each saved in a file for the next ssid."""
 
     def __init__(
         self, kind: Kind, make: type[EndT], porter: Porter, asking: Asking, flags: int = 0
@@ -66,7 +66,7 @@ class FarEnds(Generic[EndT]):
         self._folder = FOLDER / f"{kind.name.lower()}-ends"
         self._by_serial: dict[int, EndT] = {}
         self._opening: dict[int, int] = {}
-        """Requests that open one: who has been asked, 0 if nobody."""
+        """The node that each pending open has asked, or 0."""
         self._given_up: set[int] = set()
         self._folder.mkdir(mode=0o700, exist_ok=True)
         for path in self._folder.iterdir():
@@ -88,20 +88,20 @@ class FarEnds(Generic[EndT]):
         return self._by_serial.get(handle & ((1 << KIND_SHIFT) - 1))
 
     def _find_opened(self, number: int) -> EndT | None:
-        """Return what a request has opened, if the daemon then was killed before it said so."""
+        """Return the end that a request opened, if ssid was killed before answering."""
         return next((end for end in self if end.number == number), None)
 
     def _lead(self, end: EndT) -> None:
-        """Have the porter know where it is."""
+        """Tell the porter the end's home."""
         self._porter.lead(self._handle(end), end.home.owner, end.end, self._flags)
 
     def _save(self, end: EndT) -> None:
-        """Keep it, or what it is now."""
+        """Save a new or changed end."""
         self._by_serial[end.serial] = end
         replace_file(self._folder / str(end.serial), wire.encode(end))
 
     def _add(self, number: int, home: Home, end: int, *about: object) -> EndT:
-        """Return a new one, which a request has opened."""
+        """Add and return the end that a request has opened."""
         serial = 1 + max(self._by_serial, default=0)
         added = self._make(serial, number, home, end, *about)
         self._save(added)
@@ -109,7 +109,7 @@ class FarEnds(Generic[EndT]):
         return added
 
     def _forget(self, end: EndT) -> None:
-        """It is closed."""
+        """Forget a closed end."""
         self._porter.lead_nowhere(self._handle(end))
         self._by_serial.pop(end.serial, None)
         (self._folder / str(end.serial)).unlink(missing_ok=True)
@@ -119,7 +119,7 @@ class FarEnds(Generic[EndT]):
     async def _insist(
         self, number: int, homes: Homes, attempt: Callable[[], Awaitable[T | None]]
     ) -> T:
-        """Return what an attempt to open one comes to at last, for a request; raises OSError."""
+        """Repeat a request's attempt to open an object until a result comes; raises OSError."""
         self._opening[number] = 0
         try:
             while number not in self._given_up:
@@ -133,7 +133,7 @@ class FarEnds(Generic[EndT]):
         raise OSError(errno.EINTR, os.strerror(errno.EINTR))
 
     async def _ask(self, number: int, node: int, question: str, words: Message) -> Message | None:
-        """Have a home open one; None if it is not that any more; raises OSError."""
+        """Ask a home to open an object; None if the node is no longer the home; raises OSError."""
         self._opening[number] = node
         try:
             answer = await self._asking.ask(

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The porter of this node, as its daemon orders it about (native/porter/porter.c).
+"""ssid's interface to this node's porter (native/porter/porter.c).
 
-It outlives this daemon, as what it has must. What it was told it is told again when it was killed.
+The porter outlives ssid, as its objects must. If the porter is killed, ssid repeats its orders to
+the next porter.
 """
 
 from __future__ import annotations
@@ -35,15 +36,15 @@ from ssi.node.state.objects import Home
 from ssi.node.state.state import State
 
 LOST = Frame(Type.ANSWER, result=-errno.EIO)
-"""The answer of one that was killed."""
+"""The answer to a call that was pending when the porter was killed."""
 
 _OURS = 1 << 57
-"""Set in the numbers of what this daemon wants, not the kernel."""
+"""Set in the numbers of ssid's own calls, as opposed to the kernel's requests."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class End:
-    """An object of this node that another one has open."""
+    """An object of this node that another node has open."""
 
     kind: Kind
     owner: int
@@ -52,7 +53,7 @@ class End:
 
 
 class Porter:
-    """Orders to it, and what it says."""
+    """Sends orders to the porter and receives its frames."""
 
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster
@@ -61,52 +62,52 @@ class Porter:
         self._program.on_packet = self._hear
         self._program.on_lost = self._lose
         self._asked: dict[tuple[int, ...], asyncio.Future[Frame]] = {}
-        """What it has not answered yet."""
+        """The calls that the porter has not answered yet."""
         self._ids = itertools.count(int.from_bytes(os.urandom(5), "little"))
         self._channel = -1
         self._has_channel = False
         self._listener = -1
         self._leads: dict[int, Frame] = {}
         self._all_told: dict[Kind, Frame] = {}
-        """Kinds of which all handles have been told that lead anywhere."""
+        """The kinds for which ssid has announced every handle that leads to an object."""
         self._ghosts: dict[str, int] = {}
-        """Their processes, by what they are called; 0 for one that is to come."""
+        """The PIDs of ghosts by key; 0 for a ghost that has not started yet."""
         self._lost_ghosts: set[str] = set()
-        """The porter may know them, and has not heard yet that they are none."""
+        """Former ghosts that the porter may still know."""
         self.ends: dict[tuple[Kind, int], End] = {}
-        """What others have open here."""
+        """The objects that other nodes have open here."""
         self.on_held: dict[Kind, Callable[[End, Sequence[int]], None]] = collections.defaultdict(
             lambda: lambda _end, fds: close_all(fds)
         )
-        """Called with each of them, and the descriptors that come along, which are the callee's."""
+        """Called with each end and its attached descriptors, which the callee then owns."""
         self.on_close: dict[Kind, Callable[[End], None]] = collections.defaultdict(
             lambda: lambda _: None
         )
-        """Called when one of them is closed."""
+        """Called when an end is closed."""
         self.on_request: Callable[[bytes, int], None] = lambda _packet, _value: None
-        """Called with each request of the kernel that is for this daemon to decide, and About."""
+        """Called with each kernel request that ssid decides, and its About flags."""
         self.on_syscall: Callable[[bytes], None] = lambda _packet: None
-        """Called with each system call that is for this daemon to judge."""
+        """Called with each system call that ssid judges."""
         self.on_undo: Callable[[int], None] = lambda _pid: None
         """Called with each process that begins to use SEM_UNDO on other nodes."""
         self.on_removal: dict[Kind, Callable[[Frame], None]] = {}
-        """Called with objects of this node that are removed, until that is `clear`ed."""
+        """Called with each removal of a local object; the removal is pending until `clear`."""
         self.on_lost: Callable[[], None] = lambda: None
-        """Called when the porter was killed: the kernel repeats what it had not answered."""
+        """Called when the porter was killed: the kernel repeats the unanswered requests."""
 
     async def run(self) -> None:
-        """Keep it running, and connected, until cancelled."""
+        """Keep the porter running and connected, until cancelled."""
         await self._ics.wait_key()
         await self._cluster.wait_known()
         self._cluster.on_change.append(self._hear_changes)
         await self._program.run()
 
     async def wait_told(self) -> None:
-        """Wait until all that it has is known."""
+        """Wait until the porter has reported all its ends."""
         await self._program.wait_told()
 
     async def follow_objects(self, hear: OnChange) -> None:
-        """Have `hear` called with what there is, and when objects or the view have changed."""
+        """Call `hear` with the current state, and on each change of the objects or the view."""
 
         def hear_change(before: State, now: State) -> None:
             if before.objects is not now.objects or before.view is not now.view:
@@ -118,19 +119,19 @@ class Porter:
 
     @property
     def is_told(self) -> bool:
-        """Whether all that it has is known."""
+        """Whether the porter has reported all its ends."""
         return self._program.is_told
 
     def home(self, node: int) -> Home:
-        """Return the present life of a node."""
+        """Return a node in its current boot."""
         state = self._cluster.known
         return Home(node, state.view.boot_of(node) if state else "")
 
     def owner(self, node: int) -> int:
-        """Return what porters call the present life of a node."""
+        """Return the porters' number for a node in its current boot."""
         return self.home(node).owner
 
-    # -- who is there ----------------------------------------------------------------------------
+    # -- peers -----------------------------------------------------------------------------------
 
     def _hear_changes(self, before: State, now: State) -> None:
         if before.view is not now.view and self.is_told:
@@ -152,19 +153,19 @@ class Porter:
     # -- the kernel ------------------------------------------------------------------------------
 
     def give_channel(self, fd: int) -> None:
-        """Have it take the requests of /dev/ssi, of which `fd` is the channel."""
+        """Give the porter `fd`, the channel for the requests of /dev/ssi."""
         self._channel = fd
         if self.is_told:
             self._send_channel()
 
     def _send_channel(self) -> None:
-        """Send it, unless a daemon before this one has: the kernel would repeat its requests."""
+        """Send the channel unless an earlier ssid did: the kernel would repeat its requests."""
         if self._channel >= 0 and not self._has_channel:
             self._program.send(Frame(Type.CHANNEL).pack(), [os.dup(self._channel)])
             self._has_channel = True
 
     def give_listener(self, fd: int) -> None:
-        """Have it take the system calls that the kernel holds, of which `fd` tells."""
+        """Give the porter `fd`, the listener for the system calls that the kernel holds."""
         self._listener = fd
         if self.is_told:
             self._send_listener()
@@ -174,11 +175,11 @@ class Porter:
             self._program.send(Frame(Type.LISTENER).pack(), [os.dup(self._listener)])
 
     def end_syscall(self, number: int) -> None:
-        """The kernel has been told what becomes of a system call."""
+        """Tell the porter that ssid has answered a system call."""
         self._send(Frame(Type.JUDGED, id=number))
 
     def clear(self, removal: Frame) -> None:
-        """No other node knows an object any more that was removed."""
+        """Tell the porter that all other nodes have forgotten a removed object."""
         self._send(Frame(Type.CLEARED, removal.kind, end=removal.end))
 
     def reply(self, unique: int, packet: bytes) -> None:
@@ -186,26 +187,26 @@ class Porter:
         self._send(Frame(Type.REPLY, id=unique, data=packet))
 
     def lead(self, handle: int, owner: int, end: int, flags: int = 0) -> None:
-        """Have a handle of /dev/ssi lead to what a node calls `end`; `flags` are a Lead's."""
+        """Point a handle of /dev/ssi at the object `end` of a node; `flags` are a Lead's."""
         self._leads[handle] = frame = Frame(Type.LEAD, id=handle, owner=owner, end=end, flags=flags)
         if self.is_told:
             self._send(frame)
 
     def lead_nowhere(self, handle: int) -> None:
-        """Forget a handle: it is closed."""
+        """Forget a closed handle."""
         if self._leads.pop(handle, None) and self.is_told:
             self._send(Frame(Type.LEAD, id=handle))
 
     def end_leads(self, kind: Kind) -> None:
-        """Have handles of a kind lead nowhere, but for those that this daemon has told."""
+        """Make the porter forget the handles of a kind that this ssid has not announced."""
         self._all_told[kind] = frame = Frame(Type.LEAD, id=kind << KIND_SHIFT, flags=Lead.ALL)
         if self.is_told:
             self._send(frame)
 
     def tell_ghost(self, key: str, pid: int, kept: Collection[int] = ()) -> None:
-        """Let other nodes use a ghost's descriptors: those of process `pid`, 0 if it is to come.
+        """Let other nodes use the descriptors of the ghost `pid`; 0 if not started yet.
 
-        With `kept` the others are closed.
+        With `kept` the porter closes the other descriptors.
         """
         if self._ghosts.get(key) == pid and not kept:
             return
@@ -221,13 +222,13 @@ class Porter:
         )
 
     def close_descriptor(self, key: str, fd: int) -> None:
-        """Nobody uses one of a ghost's descriptors any more."""
+        """Close the porter's duplicate of a ghost's descriptor that is no longer used."""
         if self.is_told:
             end = end_of(key, fd)
             self._send(Frame(Type.CALL, Kind.FILE, Operation.CLOSE, id=self._next(), end=end))
 
     def forget_ghost(self, key: str) -> None:
-        """Nobody uses any."""
+        """Close the porter's duplicates of all descriptors of a ghost."""
         if self._ghosts.pop(key, None) is None:
             return
         if self.is_told:
@@ -238,28 +239,28 @@ class Porter:
     # -- calls -----------------------------------------------------------------------------------
 
     async def do(self, owner: int, number: int, call: Frame, fds: Sequence[int] = ()) -> Frame:
-        """Do something to an object of this node in the name of another one.
+        """Perform a call on a local object for another node, and close `fds`.
 
-        The same owner, kind and number again have the same answer. Descriptors are closed.
+        A call with the same owner, kind and number gets the same answer.
         """
         call = dataclasses.replace(call, type=Type.CALL, owner=owner, id=number)
         return await self._ask(call, fds)
 
     async def do_for(self, owner: int, call: Frame, fds: Sequence[int] = ()) -> Frame:
-        """Do something to an object of this node, for another one, that may be done twice."""
+        """Perform a repeatable call on a local object for another node."""
         flags = call.flags | Flag.FORGOTTEN
         return await self.do(owner, self._next(), dataclasses.replace(call, flags=flags), fds)
 
     async def do_own(self, call: Frame, fds: Sequence[int] = ()) -> Frame:
-        """Do something to an object of this node that may be done twice."""
+        """Perform a repeatable call on a local object."""
         return await self.do_for(Home(self._cluster.node, self._cluster.boot).owner, call, fds)
 
     async def settle(self) -> None:
-        """Return when it has heard all that it was told."""
+        """Return when the porter has handled all frames sent so far."""
         await self.do_own(Frame(Type.CALL, Kind.IPC, Operation.ENDED))
 
     async def ask(self, owner: int, call: Frame, number: int = 0) -> Frame:
-        """Do something to an object of another node, by a number if it is to be cancelled."""
+        """Perform a call on a foreign object; a `number` lets the caller cancel the call."""
         flags = call.flags | Flag.THERE
         number = number or self._next()
         return await self._ask(
@@ -267,11 +268,11 @@ class Porter:
         )
 
     def cancel_there(self, owner: int, kind: Kind, number: int) -> None:
-        """Have something end soon that another node has been asked for."""
+        """Cancel a call that is pending on another node."""
         self._send(Frame(Type.CANCEL, kind, flags=Flag.THERE, owner=owner, id=number))
 
     def forget_there(self, owner: int, kind: Kind, number: int) -> None:
-        """The answer to a call with Flag.KEPT has arrived."""
+        """Confirm receipt of the answer to a call with Flag.KEPT."""
         self._send(Frame(Type.DONE, kind, flags=Flag.THERE, owner=owner, id=number))
 
     async def _ask(self, call: Frame, fds: Sequence[int] = ()) -> Frame:
@@ -286,7 +287,7 @@ class Porter:
         else:
             self._asked[key] = asyncio.get_running_loop().create_future()
             self._program.send(call.pack(), fds)
-        # Another may wait for it: who asked first has asked again.
+        # Another task may await the same answer, if the caller has repeated the call.
         return await asyncio.shield(self._asked[key])
 
     def _answer(self, key: tuple[int, ...], answer: Frame) -> None:
@@ -295,15 +296,15 @@ class Porter:
             asked.set_result(answer)
 
     async def close(self, owner: int, kind: Kind, end: int) -> None:
-        """Close an object that this node has open on another one; return when it is closed."""
+        """Close a foreign object that this node has open, and wait for the close."""
         await self.ask(owner, Frame(Type.CALL, kind, Operation.CLOSE, end=end))
 
     async def close_for(self, owner: int, kind: Kind, end: int) -> None:
-        """Close an object of this node that another one has open."""
+        """Close a local object that another node has open."""
         await self.do(owner, self._next(), Frame(Type.CALL, kind, Operation.CLOSE, end=end))
 
     def cancel(self, owner: int, kind: Kind, number: int) -> None:
-        """Have something end soon that is done here in the name of another node."""
+        """Cancel a call that the porter performs here for another node."""
         self._send(Frame(Type.CANCEL, kind, owner=owner, id=number))
 
     def _next(self) -> int:
@@ -312,7 +313,7 @@ class Porter:
     def _send(self, frame: Frame) -> None:
         self._program.send(frame.pack())
 
-    # -- what it says ----------------------------------------------------------------------------
+    # -- frames from the porter ------------------------------------------------------------------
 
     def _hear(self, packet: bytes, fds: Sequence[int]) -> None:
         frame = Frame.unpack(packet)
@@ -341,7 +342,7 @@ class Porter:
                 self._begin()
 
     def _begin(self) -> None:
-        """Tell it what it is to know, all that a porter before it knew."""
+        """Send a newly connected porter all the state that an earlier porter knew."""
         self._tell_peers()
         for frame in (*self._leads.values(), *self._all_told.values()):
             self._send(frame)
@@ -354,7 +355,7 @@ class Porter:
         self._send_listener()
 
     def _lose(self) -> None:
-        """It was killed, and all that others had open with it."""
+        """Handle the porter's death, which closes all objects that other nodes had open."""
         closed, self.ends = self.ends, {}
         for end in closed.values():
             self.on_close[end.kind](end)
@@ -364,5 +365,5 @@ class Porter:
 
 
 def _key_of(frame: Frame) -> tuple[int, ...]:
-    """Return what an answer is known by: who asks the same again has the same."""
+    """Return the key that matches an answer to its call; a repeated call has the same key."""
     return frame.owner, frame.flags & Flag.THERE, frame.kind, frame.id

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The connection with the porter's program, which outlives this daemon, as what it has must."""
+"""The connection to the porter's process, which outlives ssid, as its objects must."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ AGAIN_S = 0.5
 
 
 class Program:
-    """The program, kept running, and packets to and from it."""
+    """Keeps the porter running, and exchanges packets with the porter."""
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
@@ -37,12 +37,12 @@ class Program:
         self._changes = Changes()
         self._queue: collections.deque[tuple[bytes, Sequence[int]]] = collections.deque()
         self.on_packet: Callable[[bytes, Sequence[int]], None] = lambda _packet, fds: close_all(fds)
-        """Called with each packet and the descriptors in it, which are the callee's."""
+        """Called with each packet and its descriptors, which the callee then owns."""
         self.on_lost: Callable[[], None] = lambda: None
-        """Called when it was killed, and what it had with it."""
+        """Called when the porter was killed and its objects are lost."""
 
     async def run(self) -> None:
-        """Keep it running, and connected, until cancelled."""
+        """Keep the porter running and connected, until cancelled."""
         while True:
             await self._connect()
             await self._changes.wait_for(lambda: self._socket is None)
@@ -64,27 +64,27 @@ class Program:
         asyncio.get_running_loop().add_reader(connection, self._read)
 
     def _reap(self) -> None:
-        """Leave no zombie of one that this daemon has started."""
+        """Reap a dead porter that this ssid started."""
         if self._started:
             with contextlib.suppress(ChildProcessError):
                 os.waitpid(self._started, os.WNOHANG)
 
     @property
     def is_told(self) -> bool:
-        """Whether all that it has is known."""
+        """Whether the porter has reported all its ends."""
         return self._told
 
     async def wait_told(self) -> None:
-        """Wait until all that it has is known."""
+        """Wait until the porter has reported all its ends."""
         await self._changes.wait_for(lambda: self._told)
 
     def tell(self) -> None:
-        """All that it has is known now."""
+        """Record that the porter has reported all its ends."""
         self._told = True
         self._changes.tell()
 
     def send(self, packet: bytes, fds: Sequence[int] = ()) -> None:
-        """Send a packet, by and by; the descriptors are closed then."""
+        """Queue a packet; close the descriptors once the packet is sent."""
         if self._socket:
             self._queue.append((packet, fds))
             self._flush()
@@ -92,7 +92,7 @@ class Program:
             close_all(fds)
 
     def _flush(self) -> None:
-        """Send what it takes; it may be waiting for us to hear it."""
+        """Send packets without blocking: the porter may be waiting for ssid to read."""
         assert self._socket
         loop = asyncio.get_running_loop()
         while self._queue:
@@ -103,7 +103,7 @@ class Program:
                 loop.add_writer(self._socket, self._flush)
                 return
             except ConnectionError:
-                # It is seen as well where it is heard, which clears the queue.
+                # `_read` detects the error too, and clears the queue.
                 break
             self._queue.popleft()
             close_all(fds)

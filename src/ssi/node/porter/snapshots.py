@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Objects of other nodes as they were last seen here, to be made anew when their node is dead.
+"""Snapshots of foreign objects, from which an heir recreates the objects of a dead node.
 
-The porter keeps them in RAM, in a file each: who comes after one that was killed has them, too.
+The porter keeps each snapshot in a file in RAM, so snapshots survive a killed porter or ssid.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ _OWNER = struct.Struct("=I")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Snapshot:
-    """One, as its node has said it (struct frame_kept of native/porter/frame.h)."""
+    """An object's state, as sent by its home (struct frame_kept of native/porter/frame.h)."""
 
     owner: int
-    """What porters call that node."""
+    """The porters' number for the home."""
     version: int
     object: int
     is_whole: bool
-    """Whether it was small enough to be kept."""
+    """Whether the object was small enough for a snapshot."""
     name: bytes
     data: bytes
 
     @classmethod
     def load(cls, owner: int, data: bytes) -> Snapshot:
-        """Read it, or raise ProtocolError."""
+        """Parse a snapshot, or raise ProtocolError."""
         if len(data) < _HEAD.size:
             raise ProtocolError(f"a snapshot of {len(data)} bytes")
         version, number, is_whole, length = _HEAD.unpack_from(data)
@@ -44,7 +44,7 @@ class Snapshot:
 
 
 class Snapshots:
-    """All of a kind that this node has."""
+    """This node's snapshots of one kind of object."""
 
     def __init__(self, kind: Kind, folder: Path = FOLDER) -> None:
         self._kind = kind
@@ -55,7 +55,7 @@ class Snapshots:
         return self._folder / f"{int(self._kind)}-{number:016x}"
 
     def find(self, number: int) -> Snapshot | None:
-        """Return what is known of an object."""
+        """Return an object's snapshot."""
         return self._read(self._path(number))
 
     @staticmethod
@@ -66,7 +66,7 @@ class Snapshots:
         return None
 
     def list_of(self, owner: int) -> list[Snapshot]:
-        """Return those of a node, in one of its lives."""
+        """Return the snapshots that came from one boot of a node."""
         paths = self._folder.glob(f"{int(self._kind)}-{'[0-9a-f]' * 16}")
         found = [self._read(path) for path in paths]
         return sorted(
@@ -74,7 +74,7 @@ class Snapshots:
         )
 
     def forget(self, number: int) -> None:
-        """The object is no more."""
+        """Delete the snapshot of a removed object."""
         self._path(number).unlink(missing_ok=True)
 
     def list_copied(self) -> list[int]:
@@ -83,7 +83,7 @@ class Snapshots:
         return sorted(int(path.stem.partition("-")[2], 16) for path in paths)
 
     def take_copied(self, number: int) -> bool:
-        """Tell whether other nodes may know an object of this one, which is no more."""
+        """Tell whether other nodes may have a snapshot of a removed object; clear that mark."""
         path = self._path(number).with_suffix(".copied")
         copied = path.exists()
         path.unlink(missing_ok=True)

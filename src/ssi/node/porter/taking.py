@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node had that has died: the lowest member is its heir, and makes all of it anew."""
+"""Takeover from a dead node: the lowest member is the heir, and recreates all its objects."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from ssi.node.state.state import State
 from ssi.node.tasks import Tasks
 
 Make = Callable[[list[Home]], Awaitable[Mapping[Table, Iterable[str]]]]
-"""Makes anew what dead ones had, and returns the names of what is here then."""
+"""Recreates the objects of dead nodes, and returns the names of the objects now here."""
 
 
 class Taking:
-    """This node as the one that does."""
+    """This node's role as an heir."""
 
     def __init__(self, cluster: Cluster, porter: Porter) -> None:
         self._cluster = cluster
@@ -28,7 +28,7 @@ class Taking:
         self._is_taking = False
         self._tasks = Tasks()
         self.makers: list[Make] = []
-        """For each kind of object."""
+        """One maker for each kind of object."""
 
     async def run(self) -> None:
         """Take part from now on."""
@@ -39,13 +39,13 @@ class Taking:
         return state.objects.list_dead(state.view) if state else []
 
     def _list_taken(self) -> list[Home]:
-        """Return the lives that are over and that it is this node that takes."""
+        """Return the dead homes whose heir is this node."""
         return [home for home in self._list_dead() if self._takers.is_here(home.boot)]
 
     def _hear_changes(self, _before: State, _now: State) -> None:
-        """Take what nobody has, if that is this node's affair.
+        """Take over from the dead homes without an heir, if this node is the lowest member.
 
-        The node that begins says so: a lower one may come up meanwhile.
+        The heir records its claim first: a lower node may come up meanwhile.
         """
         if self._takers.is_lowest():
             for home in self._list_dead():

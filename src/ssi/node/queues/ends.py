@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Descriptors of this node's processes whose queues are on others.
+"""Descriptors of this node's processes whose queues are on other nodes.
 
-The porter has done there what is done to them. This daemon opens and removes them, follows those
-whose node dies to its heir, and notifies whoever wants that.
+The porter forwards their operations to the home. ssid opens and removes queues, follows a queue to
+the heir when its home dies, and notifies the processes that called mq_notify.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from ssi.node.state.objects import Home
 from ssi.node.tasks import Tasks
 
 AWAIT = 1 << 58
-"""Set in the number of what follows from a request."""
+"""Set in the number of a request's follow-up call."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class End(FarEnd):
-    """One of them."""
+    """An end of a foreign queue."""
 
     about: str
-    """What the kernel is told of it."""
+    """The queue's attributes for the kernel."""
     note: Note | None = None
-    """Who is to be notified (notes.py)."""
+    """The process to notify (notes.py)."""
 
 
 class Ends(FarEnds[End]):
-    """All of this node."""
+    """This node's ends of foreign queues."""
 
     def __init__(self, homes: Homes, own: Own, porter: Porter, asking: Asking) -> None:
         super().__init__(Kind.QUEUE, End, porter, asking, Lead.MOVES)
@@ -50,13 +50,13 @@ class Ends(FarEnds[End]):
         self._tasks = Tasks()
 
     def take_over(self) -> None:
-        """Notify whom the daemon before this one would have."""
+        """Resume the notifications that were pending under the previous ssid."""
         for end in self:
             if end.note:
                 self._tasks.spawn(self._await_note(end, end.note))
 
     def hear_changes(self) -> None:
-        """Have the porter know where the queues are now."""
+        """Tell the porter the queues' current homes."""
         for end in self:
             self._follow(end)
 
@@ -71,7 +71,7 @@ class Ends(FarEnds[End]):
         self._lead(end)
 
     async def _do(self, end: End, number: int, operation: Operation, value: int = 0) -> int:
-        """Have the home do something, or who has taken its queues; return the result."""
+        """Perform an operation at the queue's home or its heir; return the result."""
         wish = Frame(Type.CALL, Kind.QUEUE, operation, Flag.KEPT, value=value, end=end.end)
         while home := self._homes.follow(end.home):
             if self._homes.is_alive(home):
@@ -88,7 +88,7 @@ class Ends(FarEnds[End]):
     # -- names -----------------------------------------------------------------------------------
 
     async def open(self, wanted: Wanted, name: bytes, flags: int) -> QueueAnswer:
-        """Return a handle, or HERE if the kernel is to look for it and make it; raises OSError."""
+        """Return a handle, or HERE if the kernel is to find or make the queue; raises OSError."""
         if end := self._find_opened(wanted.number):
             return QueueAnswer(self._handle(end), wire.get_bytes({"about": end.about}, "about"))
         return await self._insist(
@@ -96,7 +96,7 @@ class Ends(FarEnds[End]):
         )
 
     async def _try_open(self, wanted: Wanted, name: str, flags: int) -> QueueAnswer | None:
-        """Return the answer; None if it is to be tried again."""
+        """Return the answer; None if the caller should retry."""
         makes = bool(flags & os.O_CREAT)
         home = self._homes.find(name)
         if home is None and makes:
@@ -112,7 +112,7 @@ class Ends(FarEnds[End]):
             return None
         home = Home(home.node, wire.get_text(answer, "boot"))
         named = wire.get_int(answer, "end", 1, MAX_END)
-        # Who uses a queue has what it is.
+        # A node that uses a queue keeps a snapshot.
         look = Frame(Type.CALL, Kind.QUEUE, Operation.LOOK, Flag.FORGOTTEN, end=named)
         if (await self._porter.ask(home.owner, look)).result < 0:
             return None
@@ -144,38 +144,39 @@ class Ends(FarEnds[End]):
                     return
             asked = asked or home is not None
             await self._homes.wait_change()
-        # Else its node has done so, and died before it said so; or the queue died with it.
+        # If a home was asked, that home removed the name and died before answering, or the queue
+        # died with the home.
         if not asked:
             raise FileNotFoundError(errno.ENOENT, "no such queue")
 
     async def end_making(self, name: bytes) -> None:
-        """Whom `open` has let make a queue has tried to."""
+        """Record that a process which `open` let create a queue has finished its attempt."""
         await self._homes.end_making(queue_name(name))
 
     async def end_name(self, name: bytes) -> None:
-        """A name of this kernel was removed; return when all nodes know."""
+        """Release a name that this kernel has removed; return when all nodes know."""
         await self._homes.look(queue_name(name))
 
     async def tell_change(self, inode: int) -> None:
-        """Return when other nodes know what one of this kernel's queues is now."""
+        """Return when another node has a current snapshot of a local queue."""
         await self._own.tell_change(inode)
 
     async def close(self, handle: int) -> None:
-        """The last descriptor is closed: it returns when the end is."""
+        """Close the end after its last descriptor, and wait for the close."""
         if end := self._find(handle):
             await self._do(end, end.number | AWAIT, Operation.CLOSE)
             await self.settle(end.number | AWAIT)
             self._forget(end)
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Have a request that is under way end soon."""
+        """Cancel a pending request."""
         if wanted.number in self._opening:
             self._given_up.add(wanted.number)
         elif owner := self._asked.get(wanted.number):
             self._porter.cancel_there(owner, Kind.QUEUE, wanted.number)
 
     async def settle(self, number: int) -> None:
-        """Take it that the kernel has the answer to a request."""
+        """Let the home forget a request's answer, which the kernel has received."""
         if owner := self._asked.pop(number, 0):
             self._porter.forget_there(owner, Kind.QUEUE, number)
 
@@ -197,7 +198,7 @@ class Ends(FarEnds[End]):
     async def _await_note(self, end: End, note: Note) -> None:
         comes = await self._do(end, note.number, Operation.AWAIT) == 1
         if end.note == note:
-            # Before it is told: twice would be worse than never.
+            # Clear the note first: notifying twice would be worse than never.
             end.note = None
             if end in self:
                 self._save(end)

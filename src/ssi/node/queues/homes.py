@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""On which node the queue of each name is: on that where it was made."""
+"""The homes of queues by name: a queue is on the node that created the queue."""
 
 from __future__ import annotations
 
@@ -18,39 +18,39 @@ FOLDER = Path("/run/ssi/mqueue")
 """This kernel's own queues."""
 
 MAKING_S = 5.0
-"""What a killed daemon has let be made is there by then, or will not be."""
+"""A creation that a killed ssid allowed has succeeded or failed within this time."""
 
 
 def queue_name(name: bytes) -> str:
-    """Return what a queue is called: the kernel's name, without a slash, as in an URL."""
+    """Return a queue's name in the cluster: the kernel's name, without a slash, URL-quoted."""
     return quote_from_bytes(name, safe="")
 
 
 class Homes(homes.Homes):
-    """All that this node knows of."""
+    """The homes of all queues that this node knows."""
 
     def __init__(self, cluster: Cluster, folder: Path = FOLDER) -> None:
         super().__init__(cluster, Table.QUEUE)
         self._folder = folder
         self._making: collections.Counter[str] = collections.Counter()
-        """How many of this node's processes have been let make a queue, and have not said more."""
+        """By name: the number of local processes that may create the queue and are not done."""
 
     async def mount(self) -> None:
-        """Have this kernel's queues to look at."""
+        """Mount this kernel's queues for ssid to inspect."""
         if not is_mounted(self._folder):
             self._folder.mkdir(mode=0o700, exist_ok=True)
             await run("mount", "-t", "mqueue", "mqueue", os.fspath(self._folder))
 
     @property
     def there(self) -> dict[str, Home]:
-        """Where all queues are, or were and will be somewhere else soon."""
+        """The homes of all queues, including the dead homes of queues that await an heir."""
         return {
             name: at for name, at in self.all.items() if self.find(name) or self.is_moving(name)
         }
 
     @property
     def witness(self) -> Home | None:
-        """Who is told of what this node's own processes do to queues that others know."""
+        """The node that receives local processes' changes to the queues that other nodes know."""
         own = self.own.node
         others = [node for node in self.view.members if node != own]
         if not others:
@@ -59,21 +59,21 @@ class Homes(homes.Homes):
         return Home(node, self.view.boot_of(node))
 
     def path_of(self, name: str) -> Path:
-        """Return where one of this kernel's queues is seen."""
+        """Return the path of a local queue."""
         return self._folder / os.fsdecode(unquote_to_bytes(name))
 
     def exists(self, name: str) -> bool:
-        """Tell whether this kernel has it."""
+        """Tell whether this kernel has the queue."""
         return os.path.lexists(self.path_of(name))
 
-    # -- what is made here, and removed ----------------------------------------------------------
+    # -- local creation and removal --------------------------------------------------------------
 
     def let_make(self, name: str) -> None:
-        """A process of this node is let make it; it says when it has tried."""
+        """Record that a local process may create the queue; `end_making` follows its attempt."""
         self._making[name] += 1
 
     async def end_making(self, name: str) -> None:
-        """It has been tried, with whatever success."""
+        """Record the end of an attempt to create the queue, successful or not."""
         if self._making[name] > 1:
             self._making[name] -= 1
         else:
@@ -81,12 +81,12 @@ class Homes(homes.Homes):
         await self.look(name)
 
     async def look(self, name: str) -> None:
-        """If there is no such queue here any more, return when all know that."""
+        """Release the name if this node no longer has the queue; return when all nodes know."""
         if not self._making[name] and not self.exists(name):
             await self.release(name)
 
     async def look_at_all(self) -> None:
-        """A daemon begins: what was removed or not made under the one before it is not here."""
+        """At ssid's start, claim local queues and release the names that have no queue here."""
         for path in self._folder.iterdir():
             if self.find(name := queue_name(os.fsencode(path.name))) is None:
                 self.propose("claim", name)
@@ -94,6 +94,6 @@ class Homes(homes.Homes):
         await self.look_at_names()
 
     async def look_at_names(self) -> None:
-        """Return when all know which queues are here no more."""
+        """Release the names of all queues that are gone here; return when all nodes know."""
         for name in [*self.all]:
             await self.look(name)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who is to be notified of a message in another node's queue, and how (mq_notify)."""
+"""Notifications of a message in a foreign queue (mq_notify): the process and the method."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ FROM_QUEUE = -3
 """SI_MESGQ"""
 
 COME, REMOVED = b"\1", b"\2"
-"""The last byte of what a thread of the C library waits for."""
+"""The last byte of the cookie for which the C library's thread waits."""
 
 _EVENT = struct.Struct("=IIQ32s")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Note:
-    """One of them."""
+    """A registration for a notification."""
 
     number: int
-    """Of the order that waits for it."""
+    """The number of the call that waits for the notification."""
     pid: int
     how: int
     signal: int
     value: int
     cookie: str
     port: int
-    """Of the netlink socket on which the C library's thread waits."""
+    """The port of the netlink socket on which the C library's thread waits."""
 
     def tell(self, *, comes: bool) -> None:
-        """Tell the process that a message has come, or its thread that none is waited for."""
+        """Notify the process of a message, or tell its thread that the registration has ended."""
         with contextlib.suppress(OSError):
             if self.how == SIGNAL and comes and self.signal:
                 value = ctypes.c_int64(self.value).value
@@ -53,7 +53,7 @@ class Note:
 
 
 def read_note(event: bytes, thread: int, number: int) -> Note:
-    """Return what a caller wants (struct cuse_mq_event); raises OSError."""
+    """Return the caller's registration (struct cuse_mq_event); raises OSError."""
     how, signal, value, cookie = _EVENT.unpack(event)
     pid = read_caller(thread).pid
     port = _find_port(pid, signal) if how == THREAD else 0
@@ -64,7 +64,7 @@ def _find_port(pid: int, fd: int) -> int:
     process = os.pidfd_open(pid)
     try:
         with socket.socket(fileno=get_descriptor(process, fd)) as line:
-            # The C library leaves it without one: its own kernel goes by the descriptor.
+            # The C library binds no port: the local kernel uses the descriptor.
             if not line.getsockname()[0]:
                 line.bind((0, 0))
             port: int = line.getsockname()[0]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Queues of this node that others use, in so far as this daemon decides what becomes of them.
+"""ssid's decisions about this node's queues that other nodes use.
 
-What one is now goes along with each answer to who has asked. What this node's own processes do
-waits until it has gone to the witness, the next member.
+The porter attaches a queue's snapshot to its answers to foreign callers. A local process's call
+waits until the snapshot has reached the witness, the next member.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ MAX_WORD = 2**32 - 1
 
 
 class Own:
-    """All of this node."""
+    """This node's queues that other nodes use."""
 
     def __init__(
         self, homes: Homes, porter: Porter, snapshots: Snapshots, heirs: Heirs, ics: Ics
@@ -47,14 +47,14 @@ class Own:
         self._witness: Home | None = None
         self._alive: set[int] = set()
         self._telling: dict[int, asyncio.Task[None]] = {}
-        """What goes to the witness, by the queue's inode."""
+        """The task that is sending a snapshot to the witness, by the queue's inode."""
         self._next: dict[int, asyncio.Task[None]] = {}
-        """What follows it: for whoever has come meanwhile."""
+        """The next such task, for the callers that have arrived meanwhile."""
         self._tasks = Tasks()
         porter.on_removal[Kind.QUEUE] = self._hear_removal
         ics.serve("queue-open", self._answer_open)
 
-    # -- others ----------------------------------------------------------------------------------
+    # -- other nodes -----------------------------------------------------------------------------
 
     async def _answer_open(self, call: Call) -> Message:
         number = wire.get_int(call.body, "number", 0, MAX_NUMBER)
@@ -73,7 +73,7 @@ class Own:
         if opened is LOST:
             return {"again": True}
         if opened.result == -errno.ENOENT and flags & os.O_CREAT:
-            # Somebody is to make it, or has removed it.
+            # A process is about to create the queue, or has removed the queue.
             await self._homes.look(name)
             return {"again": True}
         if opened.result < 0:
@@ -86,18 +86,18 @@ class Own:
         self._tasks.spawn(self._remove(removal))
 
     async def _remove(self, removal: Frame) -> None:
-        """A queue or its name is gone: whoever did that waits until all know."""
+        """Handle the removal of a queue or its name: the caller waits until all nodes know."""
         await self._homes.look_at_names()
         if (await self._look(removal.end, is_inode=False)).result < 0:
             await self._heirs.forget(removal.end)
         self._porter.clear(removal)
 
     async def take(self, dead: list[Home]) -> Mapping[Table, Set[str]]:
-        """Make those of dead nodes anew; return the names that are here then."""
+        """Recreate the queues of dead nodes; return the names that are now here."""
         await self._homes.mount()
         moving = {name for name, home in self._homes.all.items() if home in dead}
         made: set[str] = set()
-        # The latest first: a porter that was killed had its own of a name.
+        # Newest first: a killed porter may have left an older snapshot with the same name.
         for one in await self._heirs.gather(*dead):
             name = queue_name(one.name)
             if await self._heirs.make(one, int(name in moving - made)):
@@ -105,7 +105,7 @@ class Own:
             else:
                 await self._heirs.forget(one.object)
         logger.info("%d of the queues of %s are here now", len(made), [one.node for one in dead])
-        # Some the daemon before this one may have made.
+        # The previous ssid may have recreated some of the queues.
         return {Table.QUEUE: {name for name in moving if self._homes.exists(name)}}
 
     # -- this node's own processes ---------------------------------------------------------------
@@ -117,9 +117,9 @@ class Own:
         return await self._porter.do_own(wish)
 
     async def tell_change(self, inode: int) -> None:
-        """Return when another node knows what a process of this one has done to a queue.
+        """Return when the witness knows a local process's change to a queue.
 
-        That is looked at after now, and told once for all who want that.
+        The porter takes the snapshot after this call begins; concurrent callers share one snapshot.
         """
         if inode not in self._next:
             self._next[inode] = asyncio.get_running_loop().create_task(self._follow(inode))
@@ -143,7 +143,10 @@ class Own:
             await self._homes.wait_change()
 
     def hear_changes(self) -> None:
-        """Another witness is told of all, and whoever is left of what only the dead knew."""
+        """Send all snapshots to the witness if the witness is new or a node has died.
+
+        The dead node may have had the only current snapshot of a queue.
+        """
         alive = set(self._homes.others)
         if self._homes.witness != self._witness or self._alive - alive:
             self._witness = self._homes.witness

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""POSIX message queues, as this node takes part in them."""
+"""This node's POSIX message queue service."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from ssi.node.state.state import State
 
 
 class Queues:
-    """Its parts, which know each other."""
+    """Connects the parts of the queue service."""
 
     def __init__(
         self, cluster: Cluster, ics: Ics, launcher: Launcher, porter: Porter, asking: Asking,

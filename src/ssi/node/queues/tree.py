@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""/dev/mqueue: the queues of all nodes as files. This node's are the kernel's own."""
+"""/dev/mqueue: the queues of all nodes as files. Local queues are the kernel's own files."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ QUESTION = "queue-look"
 FOLDER = stat.S_IFDIR | 0o1777
 WITHIN_S = 5.0
 REMOVING = 1 << 57
-"""Set in the number of a request of this file system: the device's have others."""
+"""Set in the numbers of this file system's requests, to tell them from /dev/ssi's requests."""
 
 MAX_TEXT = 4096
 
 
 def _number_of(name: str, home: Home) -> int:
-    """Return what the kernel calls a queue: known again by who comes after this daemon."""
+    """Return the kernel's number for a queue; the next ssid computes the same number."""
     digest = hashlib.blake2b(f"{name} {home.node} {home.boot}".encode(), digest_size=7).digest()
     return fuse.ROOT + 1 + int.from_bytes(digest, "little")
 
@@ -47,7 +47,7 @@ async def _refuse(_: Request) -> bytes:
 
 
 class Tree:
-    """Answers the kernel's requests, and those of other nodes about this one's."""
+    """Answers the kernel's requests, and other nodes' questions about this node's queues."""
 
     def __init__(self, homes: Homes, ends: Ends, asking: Asking, ics: Ics) -> None:
         self._homes = homes
@@ -61,7 +61,7 @@ class Tree:
         })  # fmt: skip
 
     async def _look(self, name: str, home: Home) -> tuple[Attributes, bytes]:
-        """Return what there is to say of a queue, and what is read of it; raises OSError."""
+        """Return the attributes and the contents of a queue's file; raises OSError."""
         try:
             async with asyncio.timeout(WITHIN_S):
                 while self._homes.is_moving(name):

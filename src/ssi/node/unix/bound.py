@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which Unix sockets of this node are bound to files of the root, as the kernel tells."""
+"""This node's Unix sockets that are bound to files of the root, as the kernel reports them."""
 
 from __future__ import annotations
 
@@ -30,16 +30,16 @@ ESTABLISHED, CLOSED, LISTENS = 1, 7, 10
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Bound:
-    """One of them."""
+    """A bound socket."""
 
     kind: int
     state: int
 
 
 def find_bound(inode: int) -> Bound | None:
-    """Return what is bound to a file of the root; raises OSError.
+    """Return the socket that is bound to a file of the root; raises OSError.
 
-    What a listening socket has accepted bears its name as well.
+    Accepted sockets have the same name as their listening socket.
     """
     device = SYSROOT.stat().st_dev
     wanted = inode & 0xFFFFFFFF, os.major(device) << 20 | os.minor(device)

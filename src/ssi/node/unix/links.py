@@ -18,7 +18,7 @@ from ssi.node.socketnames import NAMELESS, SocketName
 from ssi.node.tasks import Tasks
 
 MOST_GROUPS = 1024
-"""Of somebody as whom is connected; further ones do not count."""
+"""The limit for the groups of a client or server; further groups are ignored."""
 
 _WISH = struct.Struct("=QIIiIII")
 _CLIENT = struct.Struct("=iI")
@@ -27,7 +27,7 @@ _NUMBER = struct.Struct("=I")
 
 
 class Role(enum.IntEnum):
-    """What a connection was made by: this node's end is the client or the server."""
+    """The operation that made a connection: this node's porter acts as client or as server."""
 
     CONNECT = 1
     LISTEN = 2
@@ -38,7 +38,7 @@ _NONBLOCK = 1
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Wish:
-    """A connection to be made, as whom, and with which node in one of its lives."""
+    """A connection to make: the IDs to use, and the other node in one of its boots."""
 
     role: Role
     id: int
@@ -48,10 +48,10 @@ class Wish:
     number: int = 0
     nonblock: bool = False
     name: SocketName = NAMELESS
-    """Of the client's socket."""
+    """The name of the client's socket."""
 
     def pack(self, data: bytes) -> bytes:
-        """Return it as the porter is told of it (struct unix_wish), with `data` and the groups."""
+        """Return the porter's struct unix_wish, followed by `data` and the groups."""
         groups = b"".join(_NUMBER.pack(group) for group in self.peer.groups[:MOST_GROUPS])
         head = _WISH.pack(
             self.number, self.kind, _NONBLOCK if self.nonblock else 0,
@@ -64,7 +64,7 @@ _NOBODY = Peer(0, 0, 0, ())
 
 
 class Links:
-    """All of this node, and how they are made."""
+    """Makes and ends this node's connections."""
 
     def __init__(self, porter: Porter) -> None:
         self._porter = porter
@@ -74,7 +74,7 @@ class Links:
         porter.on_close[Kind.SOCKET] = lambda end: self.on_gone(end.number)
 
     async def connect(self, wish: Wish, file: bytes) -> Peer:
-        """Connect to what is bound to a file; return who listens. Raises OSError."""
+        """Connect to the socket bound to a file; return the server's IDs. Raises OSError."""
         data = await self._make(Operation.CONNECT, wish, file + wish.name.pack())
         if len(data) < _PEER.size:
             return _NOBODY
@@ -83,7 +83,7 @@ class Links:
         return Peer(pid, uid, gid, groups)
 
     async def listen(self, wish: Wish, client: Peer, line: socket.socket) -> None:
-        """Be what a client of this node finds; `line` leads to the other porter. Raises OSError."""
+        """Listen for a local client; `line` leads to the other porter. Raises OSError."""
         data = _CLIENT.pack(client.pid, client.uid)
         await self._make(Operation.LISTEN, wish, data, [os.dup(line.fileno())])
 
@@ -101,16 +101,16 @@ class Links:
         return made.data
 
     def carry(self, wish: Wish, line: socket.socket) -> None:
-        """Have what is connected go on by a line to the other porter."""
+        """Give a connected socket its line to the other porter."""
         call = _call(Operation.CARRY, wish.role, wish.id)
         self._tasks.spawn(self._porter.do_own(call, [os.dup(line.fileno())]))
 
     def finish(self, known: int) -> None:
-        """End what stands for who receives datagrams, once those that were sent have gone."""
+        """Close the proxy socket of a datagram receiver, once the sent datagrams have gone."""
         self._tasks.spawn(self._porter.do_own(_call(Operation.FINISH, Role.LISTEN, known)))
 
     def drop(self, wish: Wish) -> None:
-        """End it: nobody waits for it any more."""
+        """Close a connection for which no caller waits any more."""
         self._tasks.spawn(self._porter.do_own(_call(Operation.CLOSE, wish.role, wish.id)))
 
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Unix sockets that are bound on the shared root, for processes of all nodes.
 
-The kernel asks when it finds the file of one and nobody who has it bound. Who has it connects to it
-for the client, as who he is, and the client gets what stands for it here; the porters of both nodes
-carry the bytes from then on.
+The kernel asks ssid about a socket file to which no local socket is bound. The server's node
+connects to the server with the client's IDs, and the client gets a proxy socket on its own node.
+The porters of both nodes carry the bytes from then on.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ KINDS = (socket.SOCK_STREAM, socket.SOCK_DGRAM, socket.SOCK_SEQPACKET)
 
 
 class UnixSockets:
-    """This node's part."""
+    """This node's service for Unix sockets on the root."""
 
     def __init__(
         self, cluster: Cluster, ics: Ics, porter: Porter, asking: Asking, device: Device
@@ -53,14 +53,13 @@ class UnixSockets:
         self._links = Links(porter)
         self._links.on_gone = self._forget
         self._sending: dict[tuple[bytes, Peer, SocketName], tuple[int, int]] = {}
-        """Who sends datagrams to which file, under which name: the id and the number of what stands
-        for it."""
+        """The id and number of each datagram proxy socket, by file, sender and sender's name."""
         device.serve_sockets(self._find)
         ics.serve("unix-find", self._answer_find)
         ics.serve("unix-connect", self._answer_connect)
 
     def _owner(self, node: int) -> int:
-        """Return what porters call a node; raises NodeLost."""
+        """Return the porters' number for a node; raises NodeLost."""
         state = self._cluster.known
         if state is None or node not in state.view.alive:
             raise NodeLost(f"node{node} was lost")
@@ -69,7 +68,7 @@ class UnixSockets:
     # -- for clients of this node ----------------------------------------------------------------
 
     async def _find(self, sought: Sought) -> int:
-        """Return the number of what stands here for a socket; raises OSError."""
+        """Return the number of the local proxy for a foreign socket; raises OSError."""
         caller = read_caller(sought.thread)
         client = Peer(caller.pid, caller.uids[1], caller.gids[1], caller.groups)
         known = self._sending.get((sought.file, client, sought.own))
@@ -82,16 +81,16 @@ class UnixSockets:
             except Refused:
                 raise
             except ProtocolError as error:
-                # Asked again it would say the same.
+                # The node would give the same answer to a retry.
                 logger.error("node%d: connecting to a Unix socket: %s", node, error)
                 raise OSError(errno.EPROTO, os.strerror(errno.EPROTO)) from error
             except (SsiError, OSError) as error:
-                # Its daemon is away, or it is dead, and nobody has it bound any more.
+                # The node's ssid is away, or the node is dead and the socket is gone.
                 logger.info("node%d: connecting to a Unix socket: %s; again", node, error)
                 await asyncio.sleep(AGAIN_S)
 
     async def _find_node(self, sought: Sought) -> int:
-        """Return which node has it bound; raises OSError."""
+        """Return the node on which the socket is bound; raises OSError."""
         words = {"inode": sought.inode, "kind": sought.kind}
         answers = await self._asking.ask_all(self._asking.others, "unix-find", words)
         errors = {wire.get_int(one, "error", 0, 4095): node for node, one in answers.items()}
@@ -134,7 +133,7 @@ class UnixSockets:
         return number
 
     def _finish_closed(self, client: Peer) -> None:
-        """End what leads from sockets of a process that it has closed, as their names tell."""
+        """End the connections of a process's closed sockets, whose names are no longer bound."""
         for key, (known, _) in list(self._sending.items()):
             _, sender, name = key
             if sender == client and name.inode and find_bound(name.inode) is None:
@@ -146,7 +145,7 @@ class UnixSockets:
             if known == number:
                 del self._sending[key]
 
-    # -- for those of others ---------------------------------------------------------------------
+    # -- for clients of other nodes --------------------------------------------------------------
 
     async def _answer_find(self, call: Call) -> Message:
         inode = wire.get_int(call.body, "inode", 1, MAX_INODE)
@@ -185,14 +184,14 @@ class UnixSockets:
 
 
 class Refused(OSError):
-    """What the real connection was answered, and the client is to hear."""
+    """The error of the real connection, which ssid passes to the client."""
 
     def __init__(self, number: int) -> None:
         super().__init__(number, os.strerror(number))
 
 
 def _judge(inode: int, kind: int) -> int:
-    """Return 0 if a socket to which one could connect is bound to a file here, or an errno."""
+    """Return 0 if a socket that accepts connections is bound to a file here, or an errno."""
     bound = find_bound(inode)
     if bound is None:
         return errno.ECONNREFUSED
@@ -204,7 +203,7 @@ def _judge(inode: int, kind: int) -> int:
 
 
 def read_peer(message: Message) -> Peer:
-    """Return who it is in a message; raises ProtocolError."""
+    """Return the peer's IDs from a message; raises ProtocolError."""
     return Peer(
         wire.get_int(message, "pid", 0, MAX_PID), wire.get_int(message, "uid", 0, MAX_UID),
         wire.get_int(message, "gid", 0, MAX_UID),
@@ -213,5 +212,5 @@ def read_peer(message: Message) -> Peer:
 
 
 def dump_peer(peer: Peer) -> Message:
-    """Return it as part of a message."""
+    """Return a peer's IDs as part of a message."""
     return {"pid": peer.pid, "uid": peer.uid, "gid": peer.gid, "groups": list(peer.groups)}
