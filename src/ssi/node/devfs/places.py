@@ -37,7 +37,7 @@ def check_path(path: str) -> str:
     """Return a path below /dev, or raise ProtocolError."""
     parts = path.split("/") if path else []
     if len(path) > MAX_PATH or "\0" in path or any(part in {"", ".", ".."} for part in parts):
-        raise ProtocolError(f"{path[:64]!r} is no path below /dev")
+        raise ProtocolError(f"{path[:64]!r} is not a path below /dev")
     return path
 
 
@@ -72,7 +72,7 @@ class Look:
         look = wire.load(cls, message)
         mode, name = look.mode, look.name
         if not stat.S_IFMT(mode) or "/" in name or "\0" in name or len(name) > MAX_NAME:
-            raise ProtocolError(f"{name[:64]!r} of mode {mode:o} is nothing to be shown")
+            raise ProtocolError(f"{name[:64]!r} of mode {mode:o} is not a valid /devfs entry")
         return look
 
 

@@ -139,7 +139,7 @@ class Tree:
             links = 2 + len(self._asking.alive)
             return fuse.pack_attributes(Attributes(fuse.ROOT, FOLDER, links=links), SHORT_S)
         if streams.is_stream(request.node):
-            raise OSError(errno.ESTALE, "what there is to know was in its name")
+            raise OSError(errno.ESTALE, "a stream has only the attributes in its name")
         node, path = self._places.find(request.node)
         if node < 0:
             entry = await self._look_at_home(-node, path)

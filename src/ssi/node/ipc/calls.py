@@ -98,7 +98,7 @@ class Calls:
             async def find() -> Home | None:
                 name = key_name(kind, key)
                 if name not in self._places.keys.all and not flags & CREAT:
-                    raise FileNotFoundError(errno.ENOENT, "nobody has made it")
+                    raise FileNotFoundError(errno.ENOENT, "no object has this key")
                 return await self._places.keys.claim(name)
 
             async def attempt(home: Home) -> Verdict | None:

@@ -126,7 +126,7 @@ class Segments:
                 os.close(file)
             one = self._kernel.find(identifier)
         if one is None:
-            raise OSError(errno.EIDRM, "it was removed")
+            raise OSError(errno.EIDRM, "the segment was removed")
         return one
 
     def _make_file(self, identifier: int, size: int) -> tuple[int, Path]:

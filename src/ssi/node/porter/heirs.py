@@ -127,18 +127,18 @@ class Heirs:
                 data += piece
             else:
                 return Snapshot.load(owner, data)
-        logger.error("an object that node%d knew cannot be made anew", node)
+        logger.error("the heir cannot recreate an object: node%d did not send its snapshot", node)
         return None
 
     async def make(self, one: Snapshot, value: int = 0) -> Frame | None:
         """Recreate an object here and send its snapshot to the other nodes; None on failure."""
         if not one.is_whole:
-            logger.warning("%s %x had too much in it to be kept", self._name, one.object)
+            logger.warning("%s %x was too large for a snapshot", self._name, one.object)
             return None
         wish = Frame(Type.CALL, self._kind, Operation.RESTORE, value=value, data=one.data)
         made = await self._porter.do_own(wish)
         if made.result < 0:
-            logger.info("%s %x is not made anew: error %d", self._name, one.object, -made.result)
+            logger.info("%s %x was not recreated: error %d", self._name, one.object, -made.result)
             return None
         await self.tell(made.snapshot)
         return made

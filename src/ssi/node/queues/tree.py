@@ -43,7 +43,7 @@ def _shown(name: str) -> str:
 
 
 async def _refuse(_: Request) -> bytes:
-    raise OSError(errno.EPERM, "nothing is made there but by mq_open")
+    raise OSError(errno.EPERM, "only mq_open creates files in /dev/mqueue")
 
 
 class Tree:
