@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * A question to the node daemon about a move, and its answer (move.h): that may have the words of a program, its
- * arguments and variables.
+ * A question to ssid about a move, and the answer (move.h). The answer may carry the words of a
+ * program: its arguments and variables.
  */
 #ifndef SSI_ASKING_H
 #define SSI_ASKING_H
@@ -21,7 +21,7 @@ struct answer {
 		char bytes[MOVE_MAX];
 	} packet;
 	size_t size;
-	int fd;			/* a descriptor that has come with it, closed by an exec; -1 if none has */
+	int fd;			/* the answer's descriptor, closed by an exec; -1 for none */
 };
 
 static bool receive_answer(int daemon, struct answer *answer)
@@ -74,8 +74,8 @@ static bool ask_once(const char *id, uint32_t question, int32_t number, struct a
 enum { GHOST_WORDS = 12 };
 
 /*
- * Has `words` lead to them: the arguments, a NULL, the variables, and a NULL. Returns where the variables begin, NULL if
- * they are not whole, or more than there is `room` for.
+ * Points `words` at the answer's words: the arguments, a NULL, the variables, and a NULL. Returns
+ * where the variables begin, NULL if the words are incomplete or exceed `room`.
  */
 static char **list_words(struct answer *answer, char **words, size_t room)
 {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Has a process that we trace become a ghost, in its place: the same PID, parent, group and session. The
- * ghost itself closes the descriptors that do not stay.
+ * Turns a traced process into a ghost with the same PID, parent, group and session. The ghost
+ * itself closes the descriptors that do not stay.
  */
 #ifndef SSI_BECOME_H
 #define SSI_BECOME_H
@@ -17,8 +17,8 @@
 enum { BECOME_ROOM = 8192 };
 
 struct ghost {
-	char *words[GHOST_WORDS];	/* its arguments, up to a NULL */
-	char *variable;		/* of its environment, the only one: SSI_KEPT=FD,...;SIGNAL,... */
+	char *words[GHOST_WORDS];	/* the ghost's arguments, up to a NULL */
+	char *variable;		/* the only environment variable: SSI_KEPT=FD,...;SIGNAL,... */
 };
 
 struct become {
@@ -27,7 +27,7 @@ struct become {
 	uint64_t room, next;
 };
 
-/* Puts bytes into its memory; returns where, 0 if there is no room. */
+/* Puts bytes into the traced process's memory; returns their address, 0 if there is no room. */
 static uint64_t put(struct become *be, const void *data, size_t size)
 {
 	const uint64_t place = be->next;
@@ -55,7 +55,7 @@ static long exec_ghost(struct become *be, const struct ghost *ghost)
 	return call(&be->traced, SYS_execve, path, list, environment, 0, 0);
 }
 
-/* Returns 0, or a negative errno with which it is as it was. */
+/* Returns 0, or a negative errno; after an error the process is as before. */
 static long make_ghost(struct become *be, const struct ghost *ghost)
 {
 	long result = call(&be->traced, SYS_mmap, 0, BECOME_ROOM, PROT_READ | PROT_WRITE,
@@ -64,7 +64,7 @@ static long make_ghost(struct become *be, const struct ghost *ghost)
 	if (result < 0 && result > -4096)
 		return result;
 	be->room = be->next = (uint64_t)result;
-	/* What it keeps must be open behind the exec. */
+	/* The kept descriptors must stay open across the exec. */
 	for (const char *next = strchr(ghost->variable, '='); next && next[1] && next[1] != ';';) {
 		char *end;
 		const unsigned long fd = strtoul(next + 1, &end, 10);
@@ -86,7 +86,7 @@ static int become(pid_t pid, const struct ghost *ghost)
 	be.memory = open_proc(pid, "mem", O_RDWR);
 	if (be.memory < 0)
 		return -errno;
-	/* What comes from now on is for the ghost, and the exec resets what is done about it. */
+	/* Signals from now on are for the ghost, and the exec resets their handlers. */
 	result = begin_calls(&be.traced, pid, PTRACE_O_TRACEEXEC);
 	if (!result)
 		result = make_ghost(&be, ghost);

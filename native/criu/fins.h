@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The end that the other side of a connection has sent, where the connection is restored: CRIU sends it again, to the
- * socket itself, by the functions of libnet. Of that library CRIU uses no more than these.
+ * The FIN that the peer of a restored connection had sent: CRIU sends the FIN again, to the socket
+ * itself, through libnet. CRIU uses only these functions of that library.
  */
 #ifndef SSI_FINS_H
 #define SSI_FINS_H

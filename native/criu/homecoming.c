@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * homecoming MOVE: what a ghost becomes when its body comes home; set-user-ID root, as CRIU must be root.
+ * homecoming MOVE: the program that a ghost executes when its body comes home; set-user-ID root, as
+ * CRIU must be root.
  *
- * Anybody may run it. Only the process of which the node daemon expects it is told what to become, and
- * nothing but that is done.
+ * Any user may run homecoming. ssid names the next program only to the expected process, and
+ * homecoming does nothing but execute that program.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -17,7 +18,7 @@
 
 enum { IMAGES = 3, MAX_WORDS = 64, MAX_FILES = 1 << 16, FAILED = 126, USER_ROOM = 4096 };
 
-/* Writes down whose we are, and our limits, for who has to be a ghost again; false if that is too much. */
+/* Writes the caller's IDs and limits, for a return to a ghost; false if the text does not fit. */
 static bool describe_user(char *text, size_t size)
 {
 	gid_t groups[NGROUPS_MAX]; // NOLINT
@@ -45,12 +46,13 @@ static int come_home(int argc, char **argv)
 	char *words[MAX_WORDS] = { NULL }, **variables;
 	bool may_be_again;
 
-	/* Whatever descriptors we are given: the daemon has duplicates of those that matter. */
+	/* Close all inherited descriptors: ssid has duplicates of the descriptors that matter. */
 	if (argc != 2 || close_range(0, UINT_MAX, 0) || open("/dev/null", O_RDWR) != STDIN_FILENO ||
 	    dup(STDIN_FILENO) != STDOUT_FILENO || dup(STDIN_FILENO) != STDERR_FILENO)
 		return FAILED;
 	may_be_again = describe_user(user, sizeof(user));
-	/* Only we are told, if it is we who are expected; and what comes with it is not at the place of the connection. */
+	/* ssid answers only the expected process. The answer's descriptor never has the number of
+	 * the connection. */
 	if (!ask_once(argv[1], MOVE_HOME, 0, &answer) || answer.packet.head.verdict != MOVE_GO_ON || answer.fd < 0)
 		return FAILED;
 	variables = list_words(&answer, words, MAX_WORDS - 1);
@@ -74,7 +76,7 @@ int main(int argc, char **argv)
 {
 	const int failure = come_home(argc, argv);
 
-	/* As its parent hears of a process whose node was lost. */
+	/* The parent sees the same end as for a process whose node was lost. */
 	(void)kill(getpid(), SIGKILL);
 	return failure;
 }

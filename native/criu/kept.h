@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The memory of a process that leaves: kept by a process that shares it and never runs, and served to who brings
- * it when the process goes on (pager.c).
+ * The memory of a process that leaves. The keeper is a process that shares the memory and never
+ * runs. The page server sends that memory to the pager (pager.c) while the moved process goes on.
  */
 #ifndef SSI_KEPT_H
 #define SSI_KEPT_H
@@ -18,7 +18,7 @@
 
 #define SERVER_NAME "ssi-pages"
 
-/* -- who keeps it ----------------------------------------------------------------------------- */
+/* -- the keeper ------------------------------------------------------------------------------- */
 
 static bool is_stopped(pid_t pid)
 {
@@ -30,7 +30,7 @@ static bool is_stopped(pid_t pid)
 	return WIFSTOPPED(status);
 }
 
-/* Has it wait in the kernel, where only its death disturbs it. Returns 0, or a negative errno. */
+/* Makes the keeper wait in the kernel until its death. Returns 0, or a negative errno. */
 static int put_to_rest(const struct traced *task, pid_t pid)
 {
 	struct user_regs_struct regs = task->before;
@@ -50,8 +50,8 @@ static int put_to_rest(const struct traced *task, pid_t pid)
 	return 0;
 }
 
-/* By who is born between: its child is nobody's whom the process knows, and has no descriptors. It is in no session
- * that somebody may come back to. */
+/* Forks the keeper from an intermediate process, so the keeper is unknown to the moving process and
+ * has no descriptors. The keeper is in no session to which a process may come back. */
 static long bear_keeper(const struct traced *task, pid_t between)
 {
 	struct traced one = *task;
@@ -76,7 +76,7 @@ static long bear_keeper(const struct traced *task, pid_t between)
 	return result;
 }
 
-/* Returns who keeps the memory of a process from now on, or a negative errno. He is traced. */
+/* Returns the PID of a new, traced keeper of a process's memory, or a negative errno. */
 static pid_t keep_memory(pid_t pid)
 {
 	struct traced task = { .pid = pid };
@@ -97,9 +97,9 @@ static pid_t keep_memory(pid_t pid)
 	return (pid_t)keeper;
 }
 
-/* -- who serves it ---------------------------------------------------------------------------- */
+/* -- the page server -------------------------------------------------------------------------- */
 
-/* What the process itself may not read is read by its file, which takes a copy more. */
+/* Pages that the process itself may not read come from /proc/PID/mem, at the cost of a copy. */
 static bool read_memory(pid_t pid, int memory, uint64_t address, char *bytes, size_t size)
 {
 	while (size) {
@@ -131,7 +131,7 @@ static bool send_all(int connection, const char *bytes, size_t size)
 	return true;
 }
 
-/* Sends what is asked for, until enough has been. */
+/* Sends the requested pages until the pager is done. */
 static void send_pages(int connection, pid_t pid, pid_t keeper)
 {
 	static struct piece piece;
@@ -142,7 +142,8 @@ static void send_pages(int connection, pid_t pid, pid_t keeper)
 	while (recv(connection, &order, sizeof(order), MSG_WAITALL) == sizeof(order)) {
 		const size_t size = (size_t)order.pages * PAGE;
 
-		/* As long as the process has it as well, that would be spared. */
+		/* While the process shares the memory, sparing the keeper would spare the process
+		 * too. */
 		if (!is_spared && syscall(SYS_kcmp, pid, keeper, KCMP_VM, 0, 0)) {
 			is_spared = true;
 			spare(keeper);
@@ -157,7 +158,8 @@ static void send_pages(int connection, pid_t pid, pid_t keeper)
 	}
 }
 
-/* Has a process of its own serve what somebody keeps; who keeps it ends with that. Returns 0, or a negative errno. */
+/* Forks a page server for a keeper's memory; the keeper ends with the server. Returns 0, or a
+ * negative errno. */
 static int serve(int connection, pid_t pid, pid_t keeper)
 {
 	int told[2];
@@ -168,7 +170,8 @@ static int serve(int connection, pid_t pid, pid_t keeper)
 		return -errno;
 	server = fork();
 	if (server) {
-		/* Traced by us until now, and from a moment later on by the server, it ends with who is killed. */
+		/* CRIU traces the keeper until now, and the server from a moment later: the keeper
+		 * ends if its tracer is killed. */
 		(void)ptrace(PTRACE_DETACH, keeper, NULL, NULL);
 		(void)close(told[0]);
 		(void)close(told[1]);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the end of a thread, or its exec, would write to its memory: nothing, when somebody else keeps that.
+ * Stops the kernel from writing to a thread's memory at its exit or exec, when a keeper shares that
+ * memory.
  */
 #ifndef SSI_LOOSE_H
 #define SSI_LOOSE_H
@@ -12,15 +13,15 @@
 
 #include "traced.h"
 
-/* As linux/futex.h has it. */
+/* From linux/futex.h. */
 enum { ROBUST_SIZE = 24 };
 
-/* Older headers have no name for it. */
+/* Older headers lack this constant. */
 #ifndef PR_GET_TID_ADDRESS
 #define PR_GET_TID_ADDRESS 40
 #endif
 
-/* A thread, and what the kernel does to its memory when it ends or execs: it has others know that. */
+/* A thread, and the addresses at which the kernel tells other threads of its exit or exec. */
 struct loose {
 	struct traced traced;
 	uint64_t word, robust;
@@ -31,8 +32,9 @@ struct looses {
 	size_t count;
 };
 
-/* Returns the address of the word that the kernel clears. It says so only to the thread, in its memory: below
- * what is on its stack, where all is as it was behind that. Returns 0, or a negative errno. */
+/* Finds the address of the word that the kernel clears. The kernel writes the answer only to the
+ * thread's memory: to a place below the stack, which is restored afterwards. Returns 0, or a
+ * negative errno. */
 static int ask_word(struct loose *thread)
 {
 	const pid_t pid = thread->traced.pid;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the plugin and the node daemon say to each other: one packet each way. Of this machine's byte
- * order; ssi.node.migration.barrier is the same in Python.
+ * The protocol between the plugin and ssid: one packet each way, in this machine's byte order.
+ * ssi.node.migration.barrier is the same in Python.
  */
 #ifndef SSI_MOVE_H
 #define SSI_MOVE_H
@@ -11,44 +11,47 @@
 /* In the userland; only root may connect. */
 #define MOVE_SOCKET "/run/ssi/move.sock"
 
-/* In the environment: which move it is. */
+/* In the environment: the name of the move. */
 #define MOVE_VARIABLE "SSI_MOVE"
 /* And, where a process is restored, its PID. */
 #define MOVE_PLACE "SSI_PLACE"
-/* And, where a ghost becomes it: whose ghost that was, in numbers (homecoming.c). */
+/* And, where a ghost becomes the process: the ghost's IDs and limits (homecoming.c). */
 #define MOVE_USER "SSI_USER"
-/* Where a process is dumped: the number that the connection for its pages is to have. It is not there from the
- * beginning: CRIU is loaded while it is being made. */
+/* Where a process is dumped: the descriptor number for the connection for its pages. The connection
+ * comes later: CRIU loads while ssid connects. */
 #define MOVE_LINE "SSI_LINE"
-/* Where a process with much memory is dumped: the connection for its pages, the file for where they are,
- * the process, and whether they follow later (1), when they are asked for, or go at once (0). */
+/* Where a process with much memory is dumped: the connection for its pages, the file for their
+ * addresses, the PID, and whether the pages follow on request (1) or go at once (0). */
 #define MOVE_PAGES "SSI_PAGES"
 #define MOVE_PAGES_WORDS "%d,%d,%d,%d"
 
 enum { MOVE_ID = 32, MOVE_MAX = 4096 };
 
 enum move_question {
-	MOVE_DUMPED = 1,	/* the images are written, the process is held; the answer may take long; number:
-				 * who keeps its memory, or 0 */
+	MOVE_DUMPED = 1,	/* the images are written, the process is held; the answer may take
+				 * long; number: the PID of the memory keeper, or 0 */
 	MOVE_FILE = 2,		/* number: a file entry; the answer has its descriptor */
 	MOVE_READY = 3,		/* the process is restored and held; the answer may take long */
-	MOVE_DONE = 4,		/* what the answer to DUMPED asked for is done; number: 0 or a negative errno */
-	MOVE_HOME = 5,		/* a ghost asks what to become; the answer has the images' descriptor */
-	MOVE_HELD = 6,		/* from now on the process ends if we do; the answer is that to DUMPED */
-	MOVE_CRIU = 7,		/* it is we who go on as CRIU where a process is restored */
-	MOVE_LOCK = 8,		/* process number waits for a lock of the one that is restored */
+	MOVE_DONE = 4,		/* the verdict for DUMPED is carried out; number: 0 or a negative
+				 * errno */
+	MOVE_HOME = 5,		/* a ghost requests its next program; the answer has the images'
+				 * descriptor */
+	MOVE_HELD = 6,		/* from now on the process ends with CRIU; answered like DUMPED */
+	MOVE_CRIU = 7,		/* the caller goes on as the CRIU that restores the process */
+	MOVE_LOCK = 8,		/* process number waits for a lock of the restored process */
 	MOVE_BEGIN = 9,		/* nothing has been done to the process yet; the answer has the connection */
-	MOVE_BACK = 10,		/* it cannot be restored where its ghost was; the answer says how to be that again */
-	MOVE_KEPT = 11,		/* number: a descriptor that the ghost had; the answer has it */
+	MOVE_BACK = 10,		/* the restore in a ghost's place has failed; the answer says how to
+				 * become the ghost again */
+	MOVE_KEPT = 11,		/* number: a descriptor of the ghost; the answer has a duplicate */
 	MOVE_FROZEN = 12,	/* process number stands still, and nothing is written yet */
 };
 
 enum move_verdict {
-	MOVE_GO_ON = 1,		/* let it run */
+	MOVE_GO_ON = 1,		/* let the process run */
 	MOVE_KILL = 2,
-	MOVE_GHOST = 3,		/* have it become a ghost */
+	MOVE_GHOST = 3,		/* turn the process into a ghost */
 	MOVE_REFUSED = 4,	/* there is no such descriptor */
-	MOVE_HOLD = 5,		/* it may not run on without our word any more: say HELD */
+	MOVE_HOLD = 5,		/* the process may no longer run without a verdict: say HELD */
 	MOVE_STAND_IN = 6,	/* be the launcher again that was in this place; the answer has its socket */
 };
 
@@ -58,7 +61,7 @@ struct move_request {
 	char id[MOVE_ID];
 } __attribute__((packed));
 
-/* Behind it: words that end with a 0 each, a program's arguments and variables. */
+/* A program's arguments and variables follow this head, as words that end with a 0 each. */
 struct move_answer {
 	uint32_t verdict;
 	uint32_t words, variables;	/* how many there are, and how many of them are variables */

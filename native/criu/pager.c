@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * pager LISTENER CONNECTION PAGES: brings the memory of a process that goes on here before all of it has come.
+ * pager LISTENER CONNECTION PAGES: fetches the memory of a process that runs here before all its
+ * memory has arrived.
  *
- * CRIU connects to LISTENER and gives a descriptor by which the kernel says what the process touches that is
- * missing (userfaultfd(2)). On the other side of CONNECTION is who serves them where it came from (kept.h). PAGES says where they are missing: addresses and numbers of pages, in pairs.
+ * CRIU connects to LISTENER and passes a descriptor by which the kernel reports each missing page
+ * that the process touches (userfaultfd(2)). CONNECTION leads to the page server on the source
+ * (kept.h). PAGES lists the missing pages: addresses and numbers of pages, in pairs.
  *
- * What is touched comes first, then all the rest. Who is born meanwhile misses the same pages. The end is
- * silent; a process whose memory is lost is killed, and so is whoever was born of it and touches what is lost.
+ * The pager fetches touched pages first, then all the rest. A child that is forked meanwhile misses
+ * the same pages. The pager ends silently. If memory is lost, the pager kills the process, and each
+ * descendant that touches a lost page.
  *
- * There are two of us with the same descriptors. If the one that brings pages fails, or is killed, the other
- * still has the missing pages wait, which would be zeros otherwise, and does the killing. SIGUSR1 says that
- * the node with the pages is dead.
+ * The pager is two processes with the same descriptors. The child fetches pages. If the child fails
+ * or is killed, the parent keeps accesses to missing pages waiting, which would read zeros
+ * otherwise, and does the killing. SIGUSR1 says that the source is dead.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -33,7 +36,7 @@ enum { LEAST = 8, DEPTH = 3, SPACES = 512, WANTED = 256, MESSAGES = 16 };
 enum { HEAR_MS = 100 };
 enum { ARGUMENTS = 4, LOOK_MS = 500, NOWHERE = 0x10000, HIGHEST_BIT = 47, LOWEST_BIT = 30 };
 
-/* As CRIU has it: criu/uffd.c. */
+/* From criu/uffd.c. */
 static const uint32_t RESTORED = 0x52535446;
 
 /* Pages that are missing at an address, and where they were when the process left. */
@@ -50,7 +53,8 @@ struct request {
 	uint64_t source, pages;
 };
 
-/* An address space each, by their places here; 0 is none. Both of us know them. */
+/* The userfaultfd of each address space, indexed like `spaces`; 0 is none. Both processes of the
+ * pager share this array. */
 static int *descriptors;
 
 static struct space spaces[SPACES];
@@ -58,7 +62,7 @@ static struct request asked[DEPTH];
 static uint64_t wanted[WANTED];
 static size_t asked_count, wanted_count;
 static uint64_t cursor;
-/* How many pages are asked for that nobody has touched: few while it touches others. */
+/* How many untouched pages a request asks for: few while the process touches other pages. */
 static uint64_t quiet = LEAST;
 static int connection;
 static pid_t process;
@@ -74,7 +78,7 @@ static void __attribute__((noreturn)) fail(const char *what)
 	exit(EXIT_FAILURE);
 }
 
-/* -- what is missing -------------------------------------------------------------------------- */
+/* -- missing pages ---------------------------------------------------------------------------- */
 
 static void add(struct space *space, uint64_t at, uint64_t source, uint64_t pages)
 {
@@ -87,7 +91,7 @@ static void add(struct space *space, uint64_t at, uint64_t source, uint64_t page
 	space->ranges[space->count++] = (struct range){ at, source, pages };
 }
 
-/* Takes out what lies between two addresses, and puts it elsewhere if that is wished. */
+/* Removes the ranges between two addresses, and adds them to `out` if that is given. */
 static void cut(struct space *space, uint64_t start, uint64_t end, struct space *out, uint64_t shift)
 {
 	for (size_t i = space->count; i-- > 0;) {
@@ -175,10 +179,11 @@ static void touch(size_t place, uint64_t at)
 		if (wanted_count < WANTED)
 			wanted[wanted_count++] = one->source + (at - one->at);
 		else
-			wake(descriptors[place], at);	/* it asks again */
+			wake(descriptors[place], at);	/* the thread faults again */
 		return;
 	}
-	/* Never used, or given back; if it has come meanwhile, or something changes, it looks again. */
+	/* The page was never used, or was given back. If the page has arrived meanwhile, or the
+	 * mappings change, the thread tries again. */
 	if (ioctl(descriptors[place], UFFDIO_ZEROPAGE, &zero))
 		wake(descriptors[place], at);
 }
@@ -224,12 +229,13 @@ static bool is_mapped(uint64_t at)
 	return found;
 }
 
-/* The kernel does not watch this page. That is right if it was given back, of which we may not have heard yet. */
+/* The kernel does not watch this page. That is right if the process gave the page back, which the
+ * pager may not have heard yet. */
 static void give_up(size_t place, uint64_t at)
 {
 	struct pollfd one = { .fd = descriptors[place], .events = POLLIN };
 
-	/* What a child has is not always all that its parent has. */
+	/* A child does not always inherit all mappings of its parent. */
 	if (place || !is_mapped(at)) {
 		cut(&spaces[place], at, at + PAGE, NULL, 0);
 		wake(descriptors[place], at);
@@ -241,7 +247,7 @@ static void give_up(size_t place, uint64_t at)
 	}
 }
 
-/* Fills some of what is missing; the space may have changed since. */
+/* Fills some missing pages; the space may have changed since. */
 static void fill(size_t place, uint64_t at, const char *data, uint64_t size)
 {
 	struct uffdio_copy copy = { .dst = at, .src = (uintptr_t)data, .len = size };
@@ -251,7 +257,7 @@ static void fill(size_t place, uint64_t at, const char *data, uint64_t size)
 	} else if (is_gone()) {
 		forget(place);
 	} else if (errno == EAGAIN) {
-		/* It is changing its memory: first we have to have heard of that. */
+		/* The process is changing its mappings: the pager must read that event first. */
 		hear(place);
 		(void)sched_yield();
 	} else if (size > PAGE && (errno == ENOENT || errno == EEXIST)) {
@@ -267,7 +273,7 @@ static void fill(size_t place, uint64_t at, const char *data, uint64_t size)
 	}
 }
 
-/* Tells whether something of a piece is still missing there, and fills a part of it. */
+/* Tells whether a space still misses pages of a piece, and fills some of these pages. */
 static bool fill_some(size_t place, uint64_t source, uint64_t end, const char *data)
 {
 	const struct space *space = &spaces[place];
@@ -286,9 +292,9 @@ static bool fill_some(size_t place, uint64_t source, uint64_t end, const char *d
 	return false;
 }
 
-/* -- the other side --------------------------------------------------------------------------- */
+/* -- the page server's side ------------------------------------------------------------------- */
 
-/* Shortens what is to be asked for by what has been asked for; false if nothing is left. */
+/* Shortens a range by the pending requests; false if nothing is left. */
 static bool leave_out_asked(uint64_t *from, uint64_t *to)
 {
 	for (size_t round = 0; round < asked_count; round++)
@@ -303,7 +309,7 @@ static bool leave_out_asked(uint64_t *from, uint64_t *to)
 	return *from < *to;
 }
 
-/* Finds what is missing, and not asked for, from an address on, or just there if `exact`: so many pages at most. */
+/* Finds at most `pages` missing, unrequested pages from an address on, or just there if `exact`. */
 static bool find_missing(uint64_t least, bool exact, uint64_t pages, struct request *found)
 {
 	for (size_t place = 0; place < SPACES; place++)
@@ -328,15 +334,15 @@ static bool choose(struct request *next)
 		const uint64_t source = wanted[0];
 
 		memmove(wanted, wanted + 1, --wanted_count * sizeof(*wanted));
-		/* Before it is restored, what is mapped is not all known to the kernel. */
+		/* The kernel does not know all mappings until the process is restored. */
 		if (!find_missing(source, true, restored ? LEAST : 1, next))
 			continue;
-		/* What it uses next is often behind. */
+		/* The process often uses the following pages next. */
 		cursor = source + next->pages * PAGE;
 		quiet = LEAST;
 		return true;
 	}
-	/* What is touched next would have to wait behind it. */
+	/* The next touched page would have to wait behind this request. */
 	if (!restored || (asked_count && quiet < PIECE))
 		return false;
 	if (!find_missing(cursor, false, quiet, next) && !find_missing(0, false, quiet, next))
@@ -390,7 +396,7 @@ static void take(void)
 	memmove(asked, asked + 1, --asked_count * sizeof(*asked));
 }
 
-/* -- who restores it -------------------------------------------------------------------------- */
+/* -- CRIU's side ------------------------------------------------------------------------------ */
 
 static int receive_descriptor(int from)
 {
@@ -423,7 +429,7 @@ static int meet_restorer(int listener)
 
 	while (poll(both, 2, -1) < 0 && errno == EINTR)
 		continue;
-	/* Nothing comes that was not asked for: it stays where it was. */
+	/* The page server sends nothing unrequested: the process stays on the source. */
 	if (both[1].revents)
 		fail("it does not come");
 	criu = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
@@ -445,7 +451,7 @@ static void hear_restorer(int *criu)
 	*criu = -1;
 }
 
-/* -- two of us -------------------------------------------------------------------------------- */
+/* -- the two processes of the pager ----------------------------------------------------------- */
 
 static bool is_all_here(void)
 {
@@ -487,7 +493,7 @@ static void bring(int criu)
 			forget(i);
 }
 
-/* Has who waits for what is lost come again, and say who he is. */
+/* Wakes the threads that wait for lost pages, so that each faults again and reveals its ID. */
 static void wake_all(int fd)
 {
 	for (int bit = HIGHEST_BIT; bit > LOWEST_BIT; bit--) {
@@ -505,7 +511,7 @@ static bool has_end(int fd)
 	return ioctl(fd, UFFDIO_COPY, &copy) && is_gone();
 }
 
-/* Kills who touches what is lost, until there is nobody left who could. */
+/* Kills each process that touches a lost page, until no process with lost pages is left. */
 static void end_all(int main_process)
 {
 	bool any = true;
@@ -573,7 +579,7 @@ int main(int argc, char **argv)
 	main_process = (int)syscall(SYS_pidfd_open, process, 0);
 	if (main_process < 0)
 		fail("it has ended");
-	/* As fork(2), but what one has open the other has. */
+	/* As fork(2), but both processes share one table of descriptors. */
 	other = (pid_t)syscall(SYS_clone, CLONE_FILES | SIGCHLD, NULL, NULL, NULL, 0);
 	if (other < 0)
 		fail("fork");

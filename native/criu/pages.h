@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
-/* What pages are asked for and brought by: as CRIU has it (criu/page-xfer.c). */
+/* The messages that request and carry pages, in CRIU's format (criu/page-xfer.c). */
 #ifndef SSI_PAGES_H
 #define SSI_PAGES_H
 
@@ -7,14 +7,14 @@
 
 enum { PAGE = 4096, PIECE = 64 };
 enum { COMMAND_BITS = 16, GET = 7, ADD = 6, CLOSE = 0x1024 };
-enum { PRESENT = 4 };	/* a flag of ADD: the pages come behind it */
+enum { PRESENT = 4 };	/* a flag of ADD: the pages follow the order */
 
 struct order {
 	uint32_t command, pages;
 	uint64_t address, process;
 } __attribute__((packed));
 
-/* Where pages are that CRIU does not hear of, in the file that goes from preload.c to whoever has them sent. */
+/* Pages that are hidden from CRIU, in the file that preload.c writes for sent.h and ssid. */
 struct region {
 	uint64_t start, pages;
 };

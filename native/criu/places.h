@@ -2,9 +2,10 @@
 /*
  * Where CRIU puts the mappings of a process together, before each has its own place.
  *
- * CRIU moves each mapping to its place, and has the kernel tell the pager (pager.c) of what is missing there. With a
- * mapping that is at its place already, by chance, CRIU does neither (vma_remap in criu/pie/restorer.c): such a mapping
- * would be all zeros. So the mappings are put together where the process misses no pages.
+ * CRIU moves each mapping to its place, and has the kernel report missing pages there to the pager
+ * (pager.c). With a mapping that is at its place already, by chance, CRIU does neither (vma_remap
+ * in criu/pie/restorer.c): such a mapping would be all zeros. So the mappings are put together
+ * where the process misses no pages.
  */
 #ifndef SSI_PLACES_H
 #define SSI_PLACES_H
@@ -33,14 +34,14 @@ enum { PLACES = 100 };
 static struct region *missing;
 static size_t missing_count;
 
-/* False if they cannot be known. */
+/* Returns false if the list of missing pages cannot be read. */
 static bool find_missing(void)
 {
 	const int list = open(MISSING, O_RDONLY | O_CLOEXEC);
 	struct stat status;
 	bool is_read;
 
-	/* It is there only if a pager brings pages. */
+	/* The list exists only if a pager fetches pages. */
 	if (list < 0)
 		return errno == ENOENT;
 	is_read = !fstat(list, &status) && (missing = malloc((size_t)status.st_size + 1)) &&
@@ -73,7 +74,7 @@ static void *reserve(size_t size, int tries)
 
 	if (place == MAP_FAILED || !misses_pages(place, size))
 		return place;
-	/* As long as this one is taken the kernel finds another. */
+	/* While this place is taken, the kernel finds another place. */
 	other = tries ? reserve(size, tries - 1) : MAP_FAILED;
 	(void)munmap(place, size);
 	return other;

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * CRIU's plugin: the two places in which a move waits for the node daemon's word, and the descriptors
- * that are the remote device's.
+ * CRIU's plugin: the two barriers at which a move waits for ssid's answer, and the descriptors of
+ * the remote device.
  *
- * The daemon decides; between "dumped" and its answer the process is held where it was, between "ready"
- * and its answer where it is to be. A daemon that dies meanwhile is waited for.
+ * ssid decides. The plugin holds the process on the source between "dumped" and the answer, and on
+ * the target between "ready" and the answer. If ssid dies meanwhile, the plugin waits for the next
+ * ssid.
  */
 #define _GNU_SOURCE
 #include <poll.h>
@@ -17,7 +18,7 @@
 #include "move.h"
 #include "sent.h"
 
-/* As criu/include/criu-plugin.h has them; they are a stable interface. */
+/* From criu/include/criu-plugin.h, which is a stable interface. */
 enum { STAGE_DUMP = 0 };
 enum { HOOK_DUMP_UNIX_SOCKET = 0, HOOK_DUMP_EXT_FILE = 2, HOOK_RESTORE_EXT_FILE = 3, HOOK_RESUME_DEVICES_LATE = 9,
        HOOK_CHECKPOINT_DEVICES = 11, HOOKS = 12 };
@@ -62,7 +63,7 @@ static int dump_file(int fd, int id)
 	struct stat file;
 
 	(void)id;
-	/* The daemon finds out of which handle it is. */
+	/* ssid finds the handle of the descriptor. */
 	if (fstat(fd, &file) || !S_ISCHR(file.st_mode))
 		return -ENOTSUP;
 	return 0;
@@ -73,7 +74,7 @@ static bool has_name(socklen_t size)
 	return size > sizeof(sa_family_t);
 }
 
-/* Half a pair: the daemon replaces it in the images. What has a name is connected to somebody else. */
+/* ssid replaces half a pair in the images. A socket with a name is connected to another program. */
 static int dump_socket(int fd, int id)
 {
 	struct sockaddr_un own, other;
@@ -93,7 +94,7 @@ static void kill_held(void)
 	int status;
 
 	(void)kill(held, SIGKILL);
-	/* Its threads, which we trace as well, first: the process has not ended until we have seen that. */
+	/* Reap the threads first, which CRIU traces too: the process does not end before. */
 	do
 		pid = waitpid(-1, &status, __WALL);
 	while (pid >= 0 && (pid != held || WIFSTOPPED(status)));
@@ -110,7 +111,7 @@ static bool read_ghost(struct answer *answer, struct ghost *ghost)
 	return true;
 }
 
-/* Returns who keeps the memory that follows, 0 if all of it has been sent, or a negative errno. */
+/* Returns the PID of the memory keeper, 0 if all memory has been sent, or a negative errno. */
 static int keep(void)
 {
 	const char *words = getenv(MOVE_PAGES);
@@ -141,7 +142,7 @@ static void leave(int stage, int result)
 		return;
 	kept = keep();
 	ask(MOVE_DUMPED, kept, &answer);
-	/* From here on it ends: who has its memory then must find it as it is. */
+	/* From here on the process ends, and the keeper's memory must stay unchanged. */
 	if (kept > 0 && answer.packet.head.verdict != MOVE_GO_ON)
 		failure = loosen(held, &threads);
 	if (answer.packet.head.verdict == MOVE_HOLD && !failure) {
@@ -179,11 +180,12 @@ static int arrive(int pid)
 {
 	static struct answer answer;
 
-	/* If we die it must not run: nobody has said so. */
+	/* If CRIU dies, the process must not run: ssid has given no verdict. */
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
 	ask(MOVE_READY, pid, &answer);
 	if (answer.packet.head.verdict != MOVE_GO_ON)
-		(void)syscall(SYS_kill, pid, SIGKILL); /* kill() would wait for it to become a ghost: preload.c */
+		(void)syscall(SYS_kill, pid, SIGKILL); /* preload.c's kill() would wait for a
+						        * ghost */
 	return 0;
 }
 

@@ -1,28 +1,29 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Preloaded into CRIU: what a node wants otherwise, without another CRIU.
+ * Preloaded into CRIU: the changes that a node needs, without a patched CRIU.
  *
- * - The process that is restored is CRIU itself. CRIU forks the root task with the PID that its image
- *   has. When that is CRIU's own PID, the roles change: this process becomes the task, and a child goes
- *   on as CRIU. So whoever has a place in the tree (a parent, a group, a session) keeps it: a
- *   stand-in's child for a process that comes, a ghost for one that comes home. If it cannot be
- *   restored, it is that ghost again.
- * - Children stay where they are: CRIU sees none. Where the process comes to, a placeholder is born
- *   for each that is elsewhere, which is its ghost (native/onnode.c).
- * - Its locks are waited for by others, who share its descriptors: it is still to be restored, and
- *   held, before they are let go of where it comes from. The daemon waits until all are there.
- * - /proc is the kernel's own, not the cluster's, and so are /dev and the terminals in /dev/pts. Over
- *   /dev of visitors is mounted what leads to it, or to the one of another node: a process that has
- *   anything of another node's open there does not come to CRIU.
+ * - The process that is restored is CRIU itself. CRIU forks the root task with the PID that its
+ *   image has. When that is CRIU's own PID, the roles change: this process becomes the task, and a
+ *   child goes on as CRIU. So the task keeps its place in the tree (a parent, a group, a session):
+ *   as a stand-in's child for an arriving process, as a ghost for a process that comes home. If the
+ *   restore fails, the task becomes that ghost again.
+ * - Children stay where they are: CRIU sees none. On the target the task forks a placeholder for
+ *   each child on another node; a placeholder is a ghost of that child (native/onnode.c).
+ * - Takers, which share the task's descriptors, wait for its locks: the process must be restored
+ *   and held before the source releases the locks. ssid waits until the process has all locks.
+ * - /proc is the kernel's own, not the cluster's, and so are /dev and the terminals in /dev/pts. A
+ *   mount over the /dev of visitors leads to this node's /dev or to another node's: a process that
+ *   has another node's file open there does not come to CRIU.
  * - A file of the root without a name is not copied, but opened again (nameless.h).
- * - What CRIU knows of this kernel is kept where it can be written.
- * - Before it waits for its page server's word, all that it has said is sent.
- * - Of pages that others send (kept.h) it hears nothing.
- * - It puts a process together where nothing is missing that a pager brings (places.h).
+ * - CRIU's cached findings about this kernel are in a writable place.
+ * - CRIU sends all queued data before waiting for its page server's answer.
+ * - CRIU does not see the pages that other processes send (kept.h).
+ * - CRIU puts a process together at addresses for which the pager has no pages (places.h).
  * - Calls in which a thread waits are begun anew, and end when they would have ended (waits.h).
  * - The numbers of timers begin with 0, also for a process that comes home.
- * - It is loaded as libraries that CRIU has no use for here (src/ssi/host/build/compiled.py), as they and
- *   theirs would take most of the time of its start.
+ * - This library also replaces libraries that CRIU has no use for here
+ *   (src/ssi/host/build/compiled.py): these and their dependencies would take most of CRIU's start
+ *   time.
  * - Since Linux 6.16 some options of sockets are refused where CRIU expects "off".
  */
 #define _GNU_SOURCE
@@ -54,11 +55,11 @@
 #define TERMINALS "/dev/pts"
 #define MOUNTS "mountinfo"
 
-/* Beside the images, a line for each child elsewhere: PID, group, session, user, his group and node. */
+/* Beside the images, a line for each child elsewhere: PID, group, session, UID, GID and node. */
 #define RELATIVES "/run/ssi/proc/self/fd/3/relatives"
 #define GHOST_PROGRAM "/usr/bin/onnode"
 #define LAUNCHER "/usr/lib/ssi/launcher"
-/* There, too: when the clocks in them were right (src/ssi/node/migration/rewrite.py). */
+/* Beside the images: when their clocks were right (src/ssi/node/migration/rewrite.py). */
 #define CLOCKS "/run/ssi/proc/self/fd/3/clocks"
 
 /* The part of a terminal's number that is its node's (src/ssi/node/devfs/places.py). */
@@ -68,12 +69,12 @@ enum { LONGEST = 4200, DECIMALS = 16, DECIMAL = 10, HIGH = 100 };
 enum { BACK_STEPS = 250, BACK_STEP_NS = 20000000 };
 enum { MAPPINGS = 4096, LARGE = 1 << 20 };
 
-/* Older headers have no name for it. */
+/* Older headers lack this constant. */
 #ifndef PR_TIMER_CREATE_RESTORE_IDS
 #define PR_TIMER_CREATE_RESTORE_IDS 77
 #endif
 
-/* Functions of which some arguments may be missing: who calls one has the others where these are. */
+/* Variadic functions: a caller passes the optional arguments where these fixed arguments are. */
 int our_open(const char *path, int flags, mode_t mode) __asm__("open64");
 int our_openat(int fd, const char *path, int flags, mode_t mode) __asm__("openat64");
 int our_fcntl(int fd, int command, void *argument) __asm__("fcntl64");
@@ -81,10 +82,11 @@ int our_ioctl(int fd, unsigned long request, void *argument) __asm__("ioctl");
 long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *data) __asm__("ptrace");
 long our_syscall(long number, long a, long b, long c, long d, long e, long f) __asm__("syscall");
 
-/* The only thing of those libraries that CRIU looks for before it calls what it has no use for. */
+/* The only symbol of the replaced libraries that CRIU resolves without calling an unused
+ * feature. */
 void (*gnutls_free)(void *);
 
-/* Has `next` be the function of the next library that we stand before by this name. */
+/* Points `next` at the function of this name in the next library. */
 #define FIND_NEXT(name) \
 	static __typeof__(&(name)) next; \
 	if (!next) \
@@ -107,7 +109,7 @@ static const char *choose_path(const char *path, char *room)
 	return room;
 }
 
-/* Returns a copy of a list of mounts without that one: it takes no files below a mount. */
+/* Returns a copy of a list of mounts without devfs on /dev: CRIU takes no files below a mount. */
 static int hide_devices(int list)
 {
 	const int copy = memfd_create(MOUNTS, MFD_CLOEXEC);
@@ -143,7 +145,8 @@ int our_open(const char *path, int flags, mode_t mode)
 	return our_openat(AT_FDCWD, path, flags, mode);
 }
 
-/* The folder has terminals of other nodes as well, and another file system; what is in it is the kernel's. */
+/* /dev/pts also has terminals of other nodes, and is another file system; its entries are the
+ * kernel's. */
 static const char *choose_terminals(const char *path)
 {
 	return strcmp(path, TERMINALS) ? path : TERMINALS "/ptmx";
@@ -161,8 +164,8 @@ int stat64(const char *path, struct stat64 *found)
 	return next(choose_terminals(path), found);
 }
 
-/* CRIU takes /dev/tty along only beside a pseudo terminal whose foreground is the session's leader. As tty0,
- * of which CRIU knows nothing, /dev/tty is the plugin's: it stays with the ghost. */
+/* CRIU takes /dev/tty along only beside a pseudo terminal whose foreground is the session's leader.
+ * As tty0, of which CRIU knows nothing, /dev/tty goes to the plugin and stays with the ghost. */
 int fstat64(int fd, struct stat64 *found)
 {
 	int result;
@@ -176,7 +179,8 @@ int fstat64(int fd, struct stat64 *found)
 	return result;
 }
 
-/* A terminal without the node's part of its number: CRIU takes none above 1000, and none that it would open. */
+/* Removes the node's part from a terminal's number: CRIU takes no terminal above 1000, and none
+ * that CRIU would open. */
 static ssize_t count_from_zero(char *name, ssize_t length)
 {
 	const ssize_t start = sizeof(TERMINALS "/") - 1;
@@ -211,15 +215,15 @@ static int next_fcntl(int fd, int command, void *argument)
 	return next(fd, command, argument);
 }
 
-/* -- who is restored -------------------------------------------------------------------------- */
+/* -- the restored task ------------------------------------------------------------------------ */
 
 static bool is_criu;
 
 /* The roles have changed, and this is the task. */
 static bool is_restored;
 
-/* Until the roles have changed we are the task already, and so is what does not go on as CRIU: its
- * children are none of CRIU's. */
+/* This process counts as the task before the roles change, and so does each process that does not
+ * go on as CRIU: the task's children are not CRIU's. */
 static bool is_task(void)
 {
 	return !is_criu && getenv(MOVE_PLACE);
@@ -256,7 +260,7 @@ static pid_t next_setsid(void)
 	return next();
 }
 
-/* -- its children ----------------------------------------------------------------------------- */
+/* -- the task's children ---------------------------------------------------------------------- */
 
 static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session, uid_t user,
 							     gid_t users, int node)
@@ -265,7 +269,7 @@ static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session,
 	char *words[] = { name, number, word, NULL }, *none[] = { NULL };
 
 	(void)snprintf(number, sizeof(number), "%d", node);
-	/* A group may be one of which nobody else is here: then it stays in its parent's. */
+	/* If the group has no other process here, the placeholder stays in its parent's group. */
 	if (session == getpid())
 		(void)next_setsid();
 	else
@@ -279,7 +283,7 @@ static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session,
 	_exit(EXIT_FAILURE);
 }
 
-/* Children of the task, who is going to wait for them. */
+/* Forks the placeholders as children of the task, which is going to wait for them. */
 static bool make_placeholders(void)
 {
 	FILE *list = fopen(RELATIVES, "re");
@@ -303,7 +307,8 @@ static bool make_placeholders(void)
 	return made;
 }
 
-/* Of those that have ended before it is told anew: to what CRIU makes of the task it is a failure. */
+/* Drops pending SIGCHLDs, which CRIU's restorer takes for a failure. The process gets a new signal
+ * for children that have ended before. */
 static void forget_child_signals(void)
 {
 	const struct timespec now = { 0 };
@@ -323,9 +328,10 @@ static bool tell_daemon(uint32_t question, int32_t number)
 		answer.packet.head.verdict == MOVE_GO_ON;
 }
 
-/* CRIU makes timers until one has the number that it wants, from 0 on. The kernel counts the timers of a process
- * for as long as the process lives, and this one has been the same process before: whoever sets the number of a
- * timer sets what comes next, and behind the last number comes 0. */
+/* CRIU makes timers, from number 0 on, until a timer has the wanted number. The kernel counts the
+ * timers of a process for as long as the process lives, and this task has been the same process
+ * before. Setting the number of a timer also sets the next number, and 0 follows the last
+ * number. */
 static void count_timers_anew(void)
 {
 	struct sigevent silent = { .sigev_notify = SIGEV_NONE };
@@ -367,7 +373,7 @@ void *mmap(void *wish, size_t size, int access, int flags, int fd, off_t offset)
 
 /* -- the roles change -------------------------------------------------------------------------- */
 
-/* Returns as a clone that has made a child of our own PID: 0 to ourselves, our PID to CRIU. */
+/* Returns like a clone whose child has the caller's PID: 0 to the task, the task's PID to CRIU. */
 static long change_roles(void)
 {
 	const pid_t self = getpid();
@@ -382,19 +388,20 @@ static long change_roles(void)
 	sigemptyset(&child);
 	sigaddset(&child, SIGCHLD);
 	(void)sigprocmask(SIG_BLOCK, &child, NULL);
-	/* It does nothing but fork, in our memory: a copy of that takes milliseconds. Its signal is forgotten below. */
+	/* The intermediate child only forks, in the task's memory: a copy would take milliseconds.
+	 * The child's SIGCHLD is dropped below. */
 	between = vfork(); // NOLINT
 	if (between < 0)
 		return -1;
 	if (between == 0) {
-		/* An orphan: it is nobody's child when the task goes on. */
+		/* CRIU becomes an orphan, so the task has no extra child later. */
 		const pid_t other = fork();
 
 		if (other)
 			_exit(other < 0);
 		is_criu = true;
-		/* In a session of its own: as long as nobody has heard of its end, the process's number would be taken
-		 * here, be the process elsewhere by then. */
+		/* CRIU gets its own session: otherwise an unreaped CRIU would keep the PID of the
+		 * process taken here, even after the process has moved on. */
 		(void)next_setsid();
 		(void)sigprocmask(SIG_UNBLOCK, &child, NULL);
 		/* The task would wait for ever for a CRIU that has been killed. */
@@ -407,7 +414,7 @@ static long change_roles(void)
 	close(told[1]);
 	while (waitpid(between, &status, __WALL) < 0 && errno == EINTR)
 		continue;
-	/* Its end, if CRIU is killed before it could say so. */
+	/* The read meets the end of the pipe if CRIU is killed before writing. */
 	if (!status && read(told[0], &byte, sizeof(byte)) != sizeof(byte))
 		status = -1;
 	close(told[0]);
@@ -422,7 +429,7 @@ static long change_roles(void)
 	return 0;
 }
 
-/* -- who is not restored ---------------------------------------------------------------------- */
+/* -- a failed restore ------------------------------------------------------------------------- */
 
 static bool is_place(pid_t pid)
 {
@@ -431,7 +438,7 @@ static bool is_place(pid_t pid)
 	return place && strtol(place, NULL, DECIMAL) == pid;
 }
 
-/* Is who homecoming was, again (describe_user). */
+/* Returns to the IDs and limits with which homecoming started (describe_user). */
 static bool take_user(const char *words)
 {
 	static gid_t groups[NGROUPS_MAX]; // NOLINT
@@ -455,7 +462,7 @@ static bool take_user(const char *words)
 		!setresuid((uid_t)numbers[0], (uid_t)numbers[0], (uid_t)numbers[0]);
 }
 
-/* Has again what the ghost had, which the daemon has duplicates of. */
+/* Takes back the ghost's descriptors, of which ssid has duplicates. */
 static bool take_kept(const char *variable)
 {
 	static struct answer answer;
@@ -475,7 +482,7 @@ static bool take_kept(const char *variable)
 	return true;
 }
 
-/* The process stays where it was, so this is its ghost again; returns if that cannot be. */
+/* Turns the task back into the ghost, as the process stays on the source; returns on failure. */
 static void be_ghost(void)
 {
 	static struct answer answer;
@@ -488,13 +495,13 @@ static void be_ghost(void)
 	variables = list_words(&answer, words, GHOST_WORDS);
 	if (!variables || !variables[0] || !take_kept(variables[0]))
 		return;
-	/* Otherwise the body would get what CRIU's helpers have caused. */
+	/* Otherwise the body would get the signals that CRIU's helpers have caused. */
 	forget_child_signals();
 	if (!chdir("/") && take_user(user))
 		(void)execve(GHOST_PROGRAM, words, variables);
 }
 
-/* So it is with a stand-in, which is a launcher (native/launcher.c). */
+/* Turns the task back into a stand-in, which is a launcher (native/launcher.c). */
 static void be_stand_in(void)
 {
 	static struct answer answer;
@@ -511,7 +518,7 @@ static void be_stand_in(void)
 		(void)execve(LAUNCHER, words, none);
 }
 
-/* Who fails in the place of a process is its ghost or its stand-in again, or has ended as one that was killed. */
+/* A task whose restore fails becomes the ghost or stand-in again, or dies of SIGKILL. */
 static void __attribute__((destructor)) end(void)
 {
 	if (!is_place(getpid()))
@@ -531,7 +538,8 @@ static void hear_fault(int number)
 	(void)raise(number);
 }
 
-/* CRIU that breaks over what it reads has failed like any other. What it restores gets its own handlers from it. */
+/* A crash of CRIU over its input counts like any other failure. CRIU gives the restored process its
+ * own handlers. */
 static void __attribute__((constructor)) begin(void)
 {
 	sigset_t set;
@@ -547,7 +555,7 @@ static void __attribute__((constructor)) begin(void)
 	(void)sigprocmask(SIG_UNBLOCK, &set, NULL);
 }
 
-/* Tells whether a process that fails has become something else, or nothing, soon. */
+/* Tells whether a failing process soon executes another program or ends. */
 static bool has_gone_back(pid_t pid)
 {
 	const struct timespec step = { .tv_nsec = BACK_STEP_NS };
@@ -565,7 +573,7 @@ static bool has_gone_back(pid_t pid)
 	return false;
 }
 
-/* CRIU kills the task that has just told it of its failure: this one gets the time to be a ghost. */
+/* CRIU kills a task that has just reported a failure: give the task time to become a ghost. */
 int kill(pid_t pid, int number)
 {
 	FIND_NEXT(kill);
@@ -592,7 +600,7 @@ long our_syscall(long number, long a, long b, long c, long d, long e, long f)
 	return next(number, a, b, c, d, e, f);
 }
 
-/* One that leads its session already may do so. */
+/* setsid() succeeds for a process that leads its session already. */
 pid_t setsid(void)
 {
 	return getsid(0) == getpid() ? getpid() : next_setsid();
@@ -602,7 +610,7 @@ pid_t setsid(void)
 
 struct lock {
 	int fd, operation;
-	struct flock range;	/* unless it is one of flock(2) */
+	struct flock range;	/* unused for flock(2) */
 	bool ranged;
 };
 
@@ -623,8 +631,8 @@ static void __attribute__((noreturn)) take(struct lock *lock)
 	_exit(result ? EXIT_FAILURE : EXIT_SUCCESS);
 }
 
-/* A lock belongs to the descriptors: whoever shares them takes it for us. An orphan, of whom the task
- * hears nothing. */
+/* A lock belongs to the descriptors, so a taker that shares the descriptors locks for the task. The
+ * taker is an orphan, of which the task hears nothing. */
 static int take_later(struct lock *lock)
 {
 	pid_t *taker = mmap(NULL, sizeof(*taker), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS,
@@ -687,7 +695,7 @@ int getsockopt(int fd, int level, int option, void *value, socklen_t *size)
 	return result;
 }
 
-/* A connection goes on with the address of the node where it was made: the kernel lets it, as it would a proxy's. */
+/* A connection keeps the address of its home: the kernel allows that address, as for a proxy. */
 int bind(int fd, const struct sockaddr *address, socklen_t size)
 {
 	const int on = 1;
@@ -702,7 +710,7 @@ int bind(int fd, const struct sockaddr *address, socklen_t size)
 
 /* -- pages ------------------------------------------------------------------------------------ */
 
-/* Those of large mappings, which are not of CRIU's business. */
+/* The pages of large mappings, which CRIU does not handle. */
 static struct {
 	bool is_known;
 	int connection, file, follow;
@@ -720,8 +728,9 @@ static bool are_apart(void)
 	return apart.connection >= 0;
 }
 
-/* It waits for who asks for the pages that it has found; who serves them is not CRIU (kept.h). Otherwise: it keeps
- * what is less than a frame in a corked connection, for a fifth of a second. */
+/* If pages follow later, CRIU would wait for requests, but the page server (kept.h) answers these.
+ * Otherwise CRIU's corked connection would keep data shorter than a frame for a fifth of a
+ * second. */
 ssize_t recv(int fd, void *buffer, size_t size, int flags)
 {
 	const int on = 1;
@@ -729,7 +738,7 @@ ssize_t recv(int fd, void *buffer, size_t size, int flags)
 	FIND_NEXT(recv);
 	if (are_apart() && apart.follow && fd == apart.connection)
 		return 0;
-	/* Sends what is queued, corked or not; what is no connection refuses it. */
+	/* Sends queued data, corked or not; a socket other than TCP refuses the option. */
 	(void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 	return next(fd, buffer, size, flags);
 }
@@ -737,11 +746,11 @@ ssize_t recv(int fd, void *buffer, size_t size, int flags)
 int close(int fd)
 {
 	FIND_NEXT(close);
-	/* It is wanted later. */
+	/* The plugin needs the connection later. */
 	return are_apart() && fd == apart.connection ? 0 : next(fd);
 }
 
-/* As linux/fs.h has it; older headers have not. */
+/* From linux/fs.h; older headers lack these definitions. */
 struct page_region {
 	uint64_t start, end, categories;
 };
@@ -755,7 +764,7 @@ struct pm_scan_arg {
 
 enum { IS_GUARD = 1 << 8 };
 
-/* Those that are the process's alone, of no file, and large. */
+/* The large, private, anonymous mappings of the process. */
 static struct mapping mappings[MAPPINGS];
 static size_t mapping_count;
 
@@ -775,7 +784,7 @@ static bool is_locked(void)
 
 static void find_mappings(void)
 {
-	/* CRIU puts what is locked in place by itself. */
+	/* CRIU puts locked memory in place by itself. */
 	FILE *maps = is_locked() ? NULL : read_proc(apart.pid, "maps");
 	struct mapping one;
 
@@ -787,7 +796,7 @@ static void find_mappings(void)
 
 static bool is_apart(const struct page_region *region)
 {
-	/* Behind what is guarded are no pages. */
+	/* A guard region has no pages. */
 	if (region->categories & IS_GUARD)
 		return false;
 	for (size_t i = 0; i < mapping_count; i++)
@@ -796,8 +805,8 @@ static bool is_apart(const struct page_region *region)
 	return false;
 }
 
-/* Of the pages that the kernel has told of, those apart are written down (src/ssi/node/migration/rewrite.py),
- * and CRIU hears of none of them: it would look at each. Returns how many regions are left, or -1. */
+/* Records the scanned pages that go apart (src/ssi/node/migration/pagers.py), and hides these pages
+ * from CRIU, which would look at each. Returns how many regions are left, or -1. */
 static int hide_pages(struct page_region *regions, int count)
 {
 	static bool are_known;
@@ -817,7 +826,8 @@ static int hide_pages(struct page_region *regions, int count)
 	return left;
 }
 
-/* Has the kernel say who touches what is missing: he is killed if that is lost. And see hide_pages. */
+/* Makes the kernel name the thread that touches a missing page: the pager kills that thread if the
+ * page is lost. See also hide_pages. */
 int our_ioctl(int fd, unsigned long request, void *argument)
 {
 	int result;
@@ -833,8 +843,8 @@ int our_ioctl(int fd, unsigned long request, void *argument)
 
 /* -- clocks ------------------------------------------------------------------------------------ */
 
-/* CRIU has the clocks of a process go on from what the images say as soon as it has come to that: some time later. To
- * the process it is still the moment in which they were right. */
+/* CRIU starts the clocks of a process from the values in the images, but some time after these
+ * values were right. So the task's clocks still show the moment at which the values were right. */
 int clock_gettime(clockid_t clock, struct timespec *now)
 {
 	struct timespec real;
@@ -862,8 +872,9 @@ static bool is_stopped(pid_t pid)
 		info.si_signo != SIGTRAP;
 }
 
-/* CRIU has a thread go on that a signal has stopped, and waits until its own PTRACE_INTERRUPT stops the thread again.
- * A thread that was about to stop when CRIU interrupted it stops once for both: so CRIU interrupts it again. */
+/* CRIU continues a thread that a signal has stopped, and waits until its own PTRACE_INTERRUPT stops
+ * the thread again. A thread that was about to stop at CRIU's interrupt stops once for both: so
+ * this wrapper interrupts the thread again. */
 long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *data)
 {
 	static pid_t interrupted;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * What the kernel says of a process, in its own /proc: there it is the process, and no ghost yet.
+ * Access to a process in the kernel's own /proc, which shows the process itself and no ghost yet.
  */
 #ifndef SSI_PROC_H
 #define SSI_PROC_H
@@ -18,7 +18,7 @@
 
 enum { PROC_PATH = 64, PROC_LINE = 4200 };
 
-/* Where a process has something in its memory, what it may do there, the inode and the beginning of the name. */
+/* A mapping of a process: addresses, permissions, the inode and the beginning of the name. */
 struct mapping {
 	uint64_t start, end, inode;
 	char access[5], name[16];
@@ -56,8 +56,8 @@ static inline bool next_mapping(FILE *maps, struct mapping *one, bool is_found)
 	return false;
 }
 
-/* What runs elsewhere needs it: it is the last to be killed if memory is short. Whoever has the same memory is spared
- * as well. */
+/* Makes a process the last to be killed if memory is short, because a moved process depends on this
+ * process. Each process with the same memory is spared as well. */
 static inline void spare(pid_t pid)
 {
 	const int file = open_proc(pid, "oom_score_adj", O_WRONLY);

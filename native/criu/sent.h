@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * The memory of a process that leaves, sent at once: straight from there, by who keeps it.
+ * The memory of a process that leaves, sent at once: the keeper (kept.h) writes straight from that
+ * memory.
  */
 #ifndef SSI_SENT_H
 #define SSI_SENT_H
@@ -11,10 +12,10 @@
 #include "pages.h"
 #include "traced.h"
 
-/* So much is sent by a call: who watches us sees that we do something. */
+/* The most bytes for one call, so that ssid sees CRIU make progress. */
 enum { MOST = 64 << 20 };
 
-/* Returns a socket of which the other end is the first descriptor of who keeps, who has no others. */
+/* Returns a socket whose other end is the first descriptor of the keeper, which has no others. */
 static int connect_keeper(const struct traced *keeper, uint64_t place)
 {
 	const int process = (int)syscall(SYS_pidfd_open, keeper->pid, 0);
@@ -48,15 +49,15 @@ static bool send_descriptor(int to, int fd)
 	return sendmsg(to, &message, MSG_NOSIGNAL) == sizeof(byte);
 }
 
-/* What it needs to take a descriptor: where it is in its memory, there is room for the rest of it as well. */
+/* The data that the keeper needs to receive a descriptor, as one block for the keeper's memory. */
 struct taking {
 	struct msghdr message;
 	struct iovec part;
 	char control[CMSG_SPACE(sizeof(int))], byte;
 };
 
-/* Has who keeps have a descriptor of ours; returns its number there, or a negative errno. Its stack is as it was
- * behind that, as it is the process's. */
+/* Passes a descriptor to the keeper; returns its number there, or a negative errno. The keeper's
+ * stack is restored afterwards, because the stack belongs to the process. */
 static int give(const struct traced *keeper, int fd)
 {
 	const uint64_t place = find_room(keeper);
@@ -88,7 +89,8 @@ static int give(const struct traced *keeper, int fd)
 	return result;
 }
 
-/* By who keeps it, straight from its memory; few pages, and what it may not read, by us. */
+/* The keeper sends a region straight from its memory. The plugin sends small regions, and pages
+ * that the keeper may not read. */
 static bool send_region(const struct traced *keeper, int connection, int there, int memory,
 			const struct region *region)
 {
@@ -127,7 +129,7 @@ static int compare(const void *one, const void *other)
 	return (first->start > second->start) - (first->start < second->start);
 }
 
-/* Reads what preload.c has written down, in order; some of it may be there twice. NULL: it cannot be read. */
+/* Reads and sorts the regions that preload.c has recorded, which may overlap. NULL on failure. */
 static struct region *read_regions(int file, size_t *count)
 {
 	const off_t size = lseek(file, 0, SEEK_END);
@@ -150,7 +152,7 @@ static struct region *read_regions(int file, size_t *count)
 	return regions;
 }
 
-/* Sends the memory of a process that we trace, of which a file says where it is. Returns 0, or a negative errno. */
+/* Sends the regions of a traced process that `file` lists. Returns 0, or a negative errno. */
 static int send_memory(int connection, int file, pid_t pid)
 {
 	const struct order last = { .command = CLOSE };

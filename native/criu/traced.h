@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Has a process that we trace make system calls, by an instruction that it has: nothing in its memory is changed
- * for that, and the instruction stays for whoever has the memory later.
+ * Has a traced process make system calls through an instruction in its own code. The memory stays
+ * unchanged, and the instruction remains for a keeper that shares the memory later.
  */
 #ifndef SSI_TRACED_H
 #define SSI_TRACED_H
@@ -16,7 +16,7 @@
 
 #include "proc.h"
 
-/* Older headers have no names for them. */
+/* Older headers lack these constants. */
 enum { TRACED_GETSIGMASK = 0x420a, TRACED_SETSIGMASK = 0x420b };
 
 enum { TRACED_STOPS = 64, TRACED_PIECE = 1 << 16 };
@@ -24,17 +24,17 @@ enum { TRACED_STOPS = 64, TRACED_PIECE = 1 << 16 };
 /* More than a red zone. */
 enum { TRACED_BELOW = 1024 };
 
-/* The instruction that makes one, of two bytes. */
+/* The two-byte instruction that makes a system call. */
 #define SYSTEM_CALL "\x0f\x05"
 
 struct traced {
 	pid_t pid;
 	struct user_regs_struct before;
-	uint64_t mask;		/* the signals that it has blocked */
+	uint64_t mask;		/* the signals that the process has blocked */
 	uint64_t instruction;
 };
 
-/* Returns where a piece of its memory has an instruction that makes a system call, 0 if it has none. */
+/* Returns the address of a system call instruction in a range of memory, 0 for none. */
 static inline uint64_t search_code(int memory, uint64_t start, uint64_t end)
 {
 	static unsigned char code[TRACED_PIECE];
@@ -50,7 +50,8 @@ static inline uint64_t search_code(int memory, uint64_t start, uint64_t end)
 	return 0;
 }
 
-/* Returns where a process has such an instruction: in its vdso, or in any of its code if it has unmapped that. */
+/* Returns the address of such an instruction: in the vdso, or in any code if the vdso is
+ * unmapped. */
 static inline uint64_t find_instruction(pid_t pid)
 {
 	const int memory = open_proc(pid, "mem", O_RDONLY);
@@ -74,14 +75,15 @@ static inline long set_mask(pid_t pid, uint64_t mask)
 	return ptrace((enum __ptrace_request)TRACED_SETSIGMASK, pid, sizeof(mask), &mask);
 }
 
-/* Has it hear no signal; returns which it has blocked until then in `mask`, and whether that has worked. */
+/* Blocks all signals of a process and stores the old mask in `mask`; returns false on failure. */
 static inline bool block_signals(pid_t pid, uint64_t *mask)
 {
 	return !ptrace((enum __ptrace_request)TRACED_GETSIGMASK, pid, sizeof(*mask), mask) &&
 		!set_mask(pid, ~(uint64_t)0);
 }
 
-/* What comes from now on does not disturb it. The instruction may be known. Returns 0, or a negative errno. */
+/* Prepares a process for calls that no signal disturbs. The instruction may be known. Returns 0, or
+ * a negative errno. */
 static inline int begin_calls(struct traced *traced, pid_t pid, long options)
 {
 	traced->pid = pid;
@@ -89,14 +91,15 @@ static inline int begin_calls(struct traced *traced, pid_t pid, long options)
 		traced->instruction = find_instruction(pid);
 	if (!traced->instruction)
 		return -ENOEXEC;
-	/* If we are killed it is neither here nor there: then it ends, as its parent sees. */
+	/* If CRIU is killed, the process is on neither node: the process ends, as its parent
+	 * sees. */
 	if (ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL | options) ||
 	    ptrace(PTRACE_GETREGS, pid, NULL, &traced->before) || !block_signals(pid, &traced->mask))
 		return -EIO;
 	return 0;
 }
 
-/* It is as it was. */
+/* Restores the signal mask and the registers of the process. */
 static inline void end_calls(const struct traced *traced)
 {
 	(void)set_mask(traced->pid, traced->mask);
@@ -104,8 +107,8 @@ static inline void end_calls(const struct traced *traced)
 	(void)ptrace(PTRACE_SETOPTIONS, traced->pid, NULL, PTRACE_O_TRACESYSGOOD);
 }
 
-/* Goes on to the next stop of the process. What else we trace may end meanwhile: an exec waits until we have
- * seen that of its other threads. */
+/* Goes on to the next stop of the process. Other traced threads may end meanwhile: an exec waits
+ * until the tracer has reaped the other threads. */
 static inline bool go_on(pid_t traced, int *status, pid_t waited)
 {
 	pid_t pid;
@@ -118,7 +121,7 @@ static inline bool go_on(pid_t traced, int *status, pid_t waited)
 	return pid == traced && WIFSTOPPED(*status);
 }
 
-/* Has it make a system call; returns what that returns. */
+/* Has the traced process make a system call; returns the result of the call. */
 static inline long call(const struct traced *traced, long number, uint64_t a, uint64_t b, uint64_t c, uint64_t d,
 		 uint64_t e)
 {
@@ -137,8 +140,8 @@ static inline long call(const struct traced *traced, long number, uint64_t a, ui
 	regs.r9 = 0;
 	if (ptrace(PTRACE_SETREGS, traced->pid, NULL, &regs))
 		return -errno;
-	/* Into the call, and out of it. What else stops it does not count, nor does the end of a call before it: who
-	 * has just been born comes from one. */
+	/* Count the stops at entry and exit. Other stops do not count, nor does the exit of an
+	 * earlier call: a new child returns from such a call. */
 	for (int tries = 0; tries < TRACED_STOPS && stops < 2; tries++) {
 		if (!go_on(traced->pid, &status, waited))
 			return -ESRCH;
@@ -153,7 +156,7 @@ static inline long call(const struct traced *traced, long number, uint64_t a, ui
 	return stops == 2 ? (long)regs.rax : -EIO;
 }
 
-/* Returns a place below what is on its stack. */
+/* Returns an address below the used stack of the process. */
 static inline uint64_t find_room(const struct traced *traced)
 {
 	return (traced->before.rsp - TRACED_BELOW) & ~(uint64_t)15;

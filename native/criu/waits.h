@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Calls in which a process waits while it is moved: they begin anew, and end when they would have ended.
+ * Calls in which a moving process waits: each call restarts, and keeps its deadline.
  *
- * Before CRIU interrupts a thread, note_wait() writes down when the thread's wait ends (wait-goes-on.patch), and in which
- * function of the kernel it is: a wait that has been interrupted before is restart_syscall(2) to its thread.
+ * Before CRIU interrupts a thread, note_wait() records when the thread's wait ends
+ * (wait-goes-on.patch), and in which kernel function the thread is: a wait that has been
+ * interrupted before is restart_syscall(2) to its thread.
  *
- * CRIU restores a thread just before its call, and would let it run there: a signal that is waiting already
- * would come before the call instead of ending it, and the thread would wait for a signal that it has had.
- * let_go() has the thread begin its call first, with all signals blocked, and limits its wait.
+ * CRIU restores a thread just before its call, and would let the thread run there. A pending signal
+ * would then arrive before the call instead of ending the call, and the thread would wait for a
+ * signal that is already delivered. let_go() has the thread begin its call first, with all signals
+ * blocked, and limits its wait.
  */
 #ifndef SSI_WAITS_H
 #define SSI_WAITS_H
@@ -63,7 +65,7 @@ static void note_wait(pid_t pid)
 	}
 }
 
-/* Has the wait of a thread end when it would have ended. */
+/* Makes the wait of a thread end at its original deadline. */
 static void limit_wait(pid_t pid)
 {
 	const int limit = open_proc(pid, WAIT_LEFT, O_WRONLY);
@@ -96,7 +98,8 @@ static bool is_before_call(pid_t pid)
 	return !errno && !memcmp(&word, SYSTEM_CALL, 2);
 }
 
-/* Has a thread go on until it is in its call, whose wait has not begun. Returns the signal that was to stop it. */
+/* Runs a thread until the entry of its call, before the wait begins. `stopped_by` receives the
+ * signal that was to stop the thread. */
 static bool begin_call(pid_t pid, int *stopped_by)
 {
 	int status;
@@ -111,8 +114,8 @@ static bool begin_call(pid_t pid, int *stopped_by)
 	return false;
 }
 
-/* Lets a thread go that has been restored: it goes on in the call that it was in. Who stops tracing it would interrupt
- * that, unless it is running already: so we stop tracing it by ending. False if it is in no call. */
+/* Releases a restored thread into its earlier call. A detach would interrupt the call unless the
+ * thread runs already, so CRIU stops tracing by exiting. False if the thread is in no call. */
 static bool let_go(pid_t pid)
 {
 	int stopped_by = 0;

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's address: one that leads to programs on all nodes."""
+"""Cluster addresses, which lead to programs on all nodes."""

@@ -52,7 +52,7 @@ def _read_cvip(text: str) -> Listed:
 
 
 def parse_conf(text: str) -> Addresses:
-    """Return the addresses that `text` lists; a wrong one does no harm to the others."""
+    """Return the addresses that `text` lists; a wrong entry does no harm to the other entries."""
     text = _COMMENT.sub(lambda found: _blank(found[0]), text)
     listed: dict[str, Listed] = {}
     faults: list[tuple[int, str]] = []
@@ -73,7 +73,7 @@ def parse_conf(text: str) -> Addresses:
 
 
 def _find_other_faults(text: str) -> Iterator[tuple[int, str]]:
-    """Yield what is wrong outside of the addresses, and where."""
+    """Yield the faults outside of the addresses, with their offsets."""
     around = _CVIP.sub(lambda found: _blank(found[0]), text)
     for found in _ROUTING.finditer(around):
         if found[1] != "DR":
@@ -91,7 +91,7 @@ def _read(path: Path) -> bytes:
 
 
 async def follow_conf(cluster: Cluster, root: Path = SYSROOT) -> None:
-    """Have all nodes know what the file says while this is the init node, until cancelled."""
+    """Replicate the file's addresses to all nodes while this is the init node, until cancelled."""
     before: bytes | None = None
     while True:
         await cluster.changes.wait_for(lambda: cluster.state.view.init_node == cluster.node)
@@ -99,10 +99,10 @@ async def follow_conf(cluster: Cluster, root: Path = SYSROOT) -> None:
             # In a thread: while locks are recovered, the root lets its readers wait.
             data = await asyncio.to_thread(_read, root / FILE)
         except OSError as error:
-            # What held before holds on.
+            # The previous addresses stay valid.
             said = dataclasses.replace(cluster.state.addresses, faults=(str(error.strerror),))
         else:
-            # An editor may have written half of it.
+            # An editor may have written half of the file.
             is_whole, before = data == before, data
             said = parse_conf(decode_text(data)) if is_whole else cluster.state.addresses
         if cluster.known and said != cluster.state.addresses:

@@ -22,7 +22,7 @@ SCHEDULER = "wlc"
 """The fewest connections, by weight."""
 
 SYNC_ID = 7
-"""Of our messages."""
+"""The id in ssid's sync messages."""
 
 _GENERIC = 16
 _FIND_FAMILY, _FAMILY_ID, _FAMILY_NAME = 3, 1, 2
@@ -35,8 +35,8 @@ _BACKUP = 2
 _ESTABLISHED, _NORMAL = 1, 0
 """States of connections by TCP, and by UDP."""
 
-# As of a director that tells its backups: the message's head, and what is said of each connection
-# before the addresses of the client, the service and the node.
+# The format in which a director tells its backups: the message's head, and the fields of each
+# connection before the addresses of the client, the service and the node.
 _TELL = struct.Struct(">BBHBbH")
 _TOLD = struct.Struct(">BBHIHHHHII")
 _IPV6 = 1
@@ -56,7 +56,7 @@ class Dest:
     """A node to which a port leads."""
 
     weight: int
-    """0: it gets no new connections."""
+    """0: the node gets no new connections."""
     connections: int = 0
 
 
@@ -64,17 +64,17 @@ Table = Mapping[Port, Mapping[int, Dest]]
 
 
 def _read_address(text: str) -> bytes:
-    """Return an address of the table: C0A832C8, or all digits of one of IPv6 in brackets."""
+    """Return an address of the table: C0A832C8, or all digits of an IPv6 address in brackets."""
     return bytes.fromhex(text.strip("[]").replace(":", ""))
 
 
 def _find_node(address: bytes) -> int:
-    """Return the node that has an address, as node_address writes it."""
+    """Return the node that has an address; the inverse of node_address."""
     return address[-1] if len(address) == 4 else int(address[-2:].hex())
 
 
 def parse_table(text: str, address: str) -> dict[Port, dict[int, Dest]]:
-    """Return what the kernel has for `address`: nodes by ports."""
+    """Return the kernel's table for `address`: nodes by ports."""
     own = pack(address)
     table: dict[Port, dict[int, Dest]] = {}
     nodes: dict[int, Dest] = {}
@@ -136,7 +136,7 @@ class Ipvs:
         ))  # fmt: skip
 
     def remove(self, port: Port) -> None:
-        """Balance it no more."""
+        """Stop balancing a port."""
         self._do(_DELETE_SERVICE, nest(_SERVICE, self._name(port)))
 
     def _pack_node(self, node: int) -> bytes:
@@ -166,23 +166,23 @@ class Ipvs:
         self._lead(_DELETE_DEST, port, node)
 
     def hear_connections(self, interface: str) -> None:
-        """Have the kernel take messages by which `know` tells it of connections."""
+        """Make the kernel accept the sync messages that `know` sends."""
         role = attribute(1, struct.pack("=I", _BACKUP))
         device = attribute(2, interface.encode() + b"\0")
         number = attribute(3, struct.pack("=I", SYNC_ID))
-        with contextlib.suppress(FileExistsError):  # a daemon before this one has
+        with contextlib.suppress(FileExistsError):  # an earlier ssid has done so
             self._do(_NEW_DAEMON, nest(_DAEMON, role, device, number))
 
     def know(
         self, interface: str, connections: Sequence[tuple[bytes, int]],
         protocol: Protocol = Protocol.TCP,
     ) -> None:  # fmt: skip
-        """Have the kernel lead connections that there are: each of these to its node."""
+        """Make the kernel lead each of these existing connections to its node."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
             index = socket.if_nametoindex(interface)
             line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, struct.pack("=8xi", index))
             line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)
-            # Nobody else hears it.
+            # No other node receives the message.
             line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, 0)
             for start in range(0, len(connections), _AT_ONCE):
                 some = connections[start : start + _AT_ONCE]

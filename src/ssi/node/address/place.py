@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Where the cluster's addresses are: on the director's interface, on a dummy of each other node.
 
-So each node takes what the director passes on to it, and one alone answers for the addresses.
+So each node accepts the packets that the director passes on, and only the director answers for the
+addresses.
 """
 
 from __future__ import annotations
@@ -19,14 +20,15 @@ SYSCTL = Path("/proc/sys/net/ipv4")
 DUMMY = "dummy0"
 
 TO_ADDRESS, FROM_ADDRESS = 500, 1010
-"""Rules by their preference, and tables. The kernel's own rule for local addresses is moved behind
-the first: with it in front a node would reach none but itself at the cluster's addresses."""
+"""Rules by their preference, and tables. ssid moves the kernel's own rule for local addresses
+behind the first: with that rule in front a node would reach only itself at the cluster's
+addresses."""
 
 _ANNOUNCE = struct.Struct(">6s6sH8s6s4s6s4s")
 _ARP = 0x0806
 _ANSWER = bytes.fromhex("0001080006040002")
 
-# The same for IPv6: a neighbour advertisement that changes what is known.
+# The same for IPv6: a neighbour advertisement that overrides cached entries.
 _ADVERTISE = struct.Struct(">BxxxI16sBB6s")
 _ADVERTISEMENT, _OVERRIDE, _LINK_ADDRESS = 136, 1 << 29, 2
 _ALL_NODES = "ff02::1"
@@ -34,9 +36,9 @@ _HOPS = 255
 
 
 async def prepare(interface: str) -> None:
-    """Set what is the same on all nodes and for all addresses; raises OSError, SsiError.
+    """Apply the settings common to all nodes and addresses; raises OSError, SsiError.
 
-    It may have been set.
+    The settings may be in place already.
     """
     for name in "all", interface:
         conf = SYSCTL / "conf" / name
@@ -63,7 +65,7 @@ def open_ways(interface: str, *, ipv6: bool) -> None:
         line.defer_local(ipv6=ipv6)
         line.set_route(network, interface, FROM_ADDRESS)
         line.set_route(everywhere, interface, FROM_ADDRESS, gateway=gateway)
-        # It answers no questions but those of IPv4.
+        # The gateway answers neighbour requests only for IPv4.
         line.set_neighbour(gateway, mac, interface)
 
 
@@ -93,12 +95,12 @@ class Place:
 
     def leave(self) -> None:
         """Have another node receive."""
-        # A node that is passed on a connection must not balance it again.
+        # A node must not balance a connection that the director has passed on.
         (SYSCTL / "vs/backup_only").write_text("1")
         self._have(DUMMY, self._interface, here=False)
 
     def give_up(self) -> None:
-        """Have the address no more."""
+        """Remove the address from this node."""
         with Routes() as line:
             for rule in self._rules:
                 line.delete_rule(rule)
@@ -119,7 +121,7 @@ class Place:
     def announce(self) -> None:
         """Tell all nodes that the address is here.
 
-        As an answer: a question about an address that they have themselves changes nothing.
+        The announcement is a reply: a node ignores a request about an address of its own.
         """
         own = bytes.fromhex(addresses.node_mac(self._node).replace(":", ""))
         address = pack(self._address)

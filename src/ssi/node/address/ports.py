@@ -27,8 +27,8 @@ _CONNECTED = (1 << 13) - 1 & ~(_LISTENS | _UNCONNECTED | _ENDED)
 _MAPPED = bytes(10) + b"\xff\xff"
 
 PORTS = struct.Struct(">HH")
-"""Behind a client's address: its port, and the port of the cluster's address. So a connection is
-written."""
+"""The client's port and the port of the cluster address. A packed connection is the client's
+address followed by these ports."""
 
 
 def _shorten(family: int, address: bytes) -> bytes:
@@ -45,7 +45,7 @@ def _find_place(bound: bytes, more: bytes, names: Mapping[bytes, str]) -> str | 
 
 
 def _merge(places: set[str]) -> list[str]:
-    """Return those that are enough to say where somebody listens."""
+    """Return the fewest places that say where programs listen."""
     return [ALL] if ALL in places or places >= {ALL_IPV4, ALL_IPV6} else sorted(places)
 
 
@@ -59,13 +59,13 @@ def keep_ports(now: Ports, before: Ports, kept: Set[Port]) -> Ports:
 
 
 class Sockets:
-    """Those of this node, as the kernel tells of them; raises OSError."""
+    """The kernel's list of this node's sockets; the methods raise OSError."""
 
     def __init__(self) -> None:
         self._line = Netlink(_SOCK_DIAG)
 
     def close(self) -> None:
-        """Ask no more."""
+        """Close the netlink socket."""
         self._line.close()
 
     def _ask_tcp(self, states: int) -> Iterator[tuple[int, bytes, int, bytes, bytes]]:
@@ -83,9 +83,10 @@ class Sockets:
                 yield port, _shorten(family, bound)
 
     def find_ports(self, addresses: Collection[str]) -> Ports:
-        """Return the ports of these addresses on which somebody listens, the lowest ones.
+        """Return the lowest ports of these addresses on which programs listen.
 
-        A UDP socket that is bound to no address answers from its node's own: it does not count.
+        A UDP socket that is bound to no address answers from its node's address, and does not
+        count.
         """
         names = {pack(address): address for address in addresses}
         found: dict[Port, set[str]] = {}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An address of the cluster on this node: whether it receives for it, and where ports lead."""
+"""A cluster address on this node: whether the node is the director, and where ports lead."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from ssi.node.state.listeners import Port, Protocol
 from ssi.node.waiting import wait_until
 
 WEIGHT = 20
-"""Of a node whose processors are free."""
+"""The weight of a node whose processors are free."""
 
 ENOUGH = 0.25
-"""Of a weight: a smaller change is none."""
+"""A weight's change by no more than this fraction is ignored."""
 
 KNOWN_S, AT_ONCE_S = 1.0, 0.001
-"""The kernel takes what it is told of connections by then, and mostly at once."""
+"""The kernel applies a sync message within KNOWN_S, and mostly at once."""
 
 
 def weigh(load: Load | None) -> int:
-    """Return what part of the connections a node gets."""
+    """Return a node's share of the connections, as a weight."""
     return max(1, round(WEIGHT / load.cost)) if load else WEIGHT
 
 
@@ -55,7 +55,7 @@ class Served:
 
     def __init__(self, address: str, node: int, interface: str) -> None:
         self.receives: bool | None = None
-        """Whether this node does; None: that is to be settled."""
+        """Whether this node receives for the address; None: not settled yet."""
         self._address = address
         self._node = node
         self._ipvs = Ipvs(address)
@@ -67,8 +67,8 @@ class Served:
         self._ipvs.close()
 
     def receive(self, connections: Sequence[tuple[bytes, int]]) -> None:
-        """Receive for it from now on; there are these connections, each to its node."""
-        # Before: what comes of a connection that is not known is refused.
+        """Receive for the address from now on, given the existing connections and their nodes."""
+        # The connections come first: the kernel refuses packets of an unknown connection.
         self._ipvs.know(self._interface, connections)
         self._place.receive()
         self.receives = True
@@ -79,11 +79,11 @@ class Served:
         self.receives = False
 
     def announce(self) -> None:
-        """Tell all nodes again that this one receives."""
+        """Tell all nodes again that this node receives."""
         self._place.announce()
 
     def give_up(self) -> None:
-        """Have it no more."""
+        """Remove the address and its ports from this node."""
         for port in self._ipvs.read():
             self._ipvs.remove(port)
         self._place.give_up()
@@ -96,7 +96,7 @@ class Served:
         ], Protocol.TCP)  # fmt: skip
 
     async def _know(self, connections: Sequence[tuple[bytes, int]], protocol: Protocol) -> None:
-        """Have each of these connections lead to its node, and return when it does."""
+        """Lead each of these connections to its node, and wait until the kernel does so."""
         if not connections:
             return
         self._ipvs.know(self._interface, connections, protocol)
@@ -112,12 +112,12 @@ class Served:
         return [one for one, node in known.items() if node not in living]
 
     async def settle(self, stranded: Sequence[bytes], saved: Mapping[bytes, int]) -> None:
-        """Lead each stranded connection to the node that has `saved` it, or reset its client."""
+        """Lead each stranded connection to its node in `saved`, or reset its client."""
         await self._know([(one, saved.get(one, self._node)) for one in stranded], Protocol.TCP)
         tickle(self._address, (one for one in stranded if one not in saved))
 
     async def lead_datagrams(self, ports: Set[int], former: int, node: int) -> None:
-        """Have who has sent datagrams to these ports of a node reach another one there."""
+        """Lead the senders of datagrams to these ports from node `former` to `node`."""
         known = read_connections(self._address, Protocol.UDP)
         await self._know([
             (one, node) for one, its in known.items()
@@ -127,7 +127,7 @@ class Served:
     def balance(
         self, wanted: Mapping[Port, set[int]], living: frozenset[int], loads: Mapping[int, Load]
     ) -> None:
-        """Have each port lead to the nodes that are wanted, by what else they have to do."""
+        """Lead each port to the wanted nodes, weighted by their loads."""
         now = self._ipvs.read()
         for port in sorted({*wanted, *now}):
             self._lead(port, now.get(port), choose_dests(

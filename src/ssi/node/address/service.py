@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's part in the cluster's addresses: it tells where its programs listen, and balances.
+"""This node's part in the cluster addresses: ssid reports where programs listen, and balances.
 
-The init node is the director. All nodes have the same table, and the next director asks all which
-connections they have, so it goes on with what there is.
+The init node is the director. All nodes have the same table, and the next director asks all nodes
+for their connections, so existing connections go on.
 """
 
 from __future__ import annotations
@@ -37,16 +37,17 @@ from ssi.node.state.state import State
 logger = logging.getLogger(__name__)
 
 LOOK_S = 1.0
-"""A program that begins to listen is found by then: nothing tells of it."""
+"""ssid finds a new listener within this time: the kernel sends no notice."""
 
 WEIGH_S = 5.0
 """So often the nodes' loads are looked at."""
 
 ANSWER_S = 1.0
-"""Nobody can connect while a new director waits for the other nodes."""
+"""No client can connect while a new director waits for the other nodes."""
 
 LISTENS_S = 5.0
-"""Who connects to a process that has moved waits so long until all know where it listens."""
+"""A new client of a moved process waits at most so long until all nodes know the listener's
+node."""
 
 MOST = 10_000
 """Connections of one node that a new director hears of: they are one message."""
@@ -74,7 +75,7 @@ class ClusterAddress:
         self._list_loads = list_loads
         self._served: dict[str, Served] = {}
         self._failures: dict[str, str] = {}
-        """The last one of each address, as it was logged."""
+        """The last logged failure of each address."""
         self._ics = ics
         self._sockets: Sockets | None = None
         self._looks = asyncio.Event()
@@ -99,7 +100,7 @@ class ClusterAddress:
             try:
                 await prepare(self._interface)
                 ipvs.hear_connections(self._interface)
-                # A daemon before this one may have had others, which are no more.
+                # An earlier ssid may have served addresses that are no longer listed.
                 for address in find_places(self._interface):
                     self._serve(address)
             except (OSError, SsiError) as error:
@@ -112,7 +113,7 @@ class ClusterAddress:
 
     @contextlib.contextmanager
     def _alone(self, address: str) -> Iterator[None]:
-        """Have a failure in what is done here be that of one address: it is tried again."""
+        """Confine a failure within the context to one address, which ssid tries again."""
         try:
             yield
         except OSError as error:
@@ -133,7 +134,7 @@ class ClusterAddress:
         node, boot = self._cluster.node, self._cluster.boot
         while True:
             state = self._cluster.known
-            with contextlib.suppress(OSError):  # it is asked again
+            with contextlib.suppress(OSError):  # the next round asks again
                 told = state.listeners.ports_of(node, boot) if state else {}
                 ports = keep_ports(sockets.find_ports(self._served), told, self._list_unsettled())
                 if state and told != ports:
@@ -175,7 +176,7 @@ class ClusterAddress:
             await self._wait_news(state)
 
     async def _wait_news(self, state: State | None) -> None:
-        """Wait until others listen, or there is another view than in `state`, or for WEIGH_S."""
+        """Wait until listeners, addresses or view differ from `state`, or for WEIGH_S."""
 
         def is_news() -> bool:
             now = self._cluster.known
@@ -210,7 +211,7 @@ class ClusterAddress:
             return
         for address in self._served.keys() - new:
             with self._alone(address):
-                self._served[address].announce()  # a node may have missed it
+                self._served[address].announce()  # a node may have missed the announcement
         for address, connections in zip(new, await self._find_connections(new), strict=True):
             with self._alone(address):
                 self._served[address].receive(connections)
@@ -254,7 +255,7 @@ class ClusterAddress:
     async def _answer_connections(self, call: Call) -> Message:
         address = parse_cluster_address(wire.get_text(call.body, "address"))
         connections = self._sockets.list_connections(address) if self._sockets else []
-        # Until a process goes on here, they are still where it comes from.
+        # Until a process goes on here, its connections still belong to the source.
         expected = self._connections.list_expected(wire.get_ints(call.body, "living", 1, MAX_NODE))
         connections = [one for one in connections if one not in expected]
         if len(connections) > MOST:
@@ -283,12 +284,12 @@ class ClusterAddress:
         node, former = (wire.get_int(call.body, key, 1, MAX_NODE) for key in ("node", "former"))
         ports = set(wire.get(call.body, "ports", Sequence[Port]))
         known = self._find_listeners()
-        # A UDP socket may be one that only asks.
+        # A UDP socket may be only a client.
         servers = {port for port in ports if port.protocol is Protocol.TCP or port in known}
         await self._wait_listening(servers, node, former)
         if state := self._cluster.known:
             self._balance(state)
-        # To a datagram's sender nothing else tells that the one who answers has moved.
+        # Nothing else tells a datagram's sender that the server has moved.
         moved = {port.number for port in ports if port.protocol is Protocol.UDP}
         for served in [*self._served.values()] if moved else ():
             await served.lead_datagrams(moved, former, node)
@@ -304,7 +305,7 @@ class ClusterAddress:
         return found
 
     async def _wait_listening(self, ports: Set[Port], node: int, former: int) -> None:
-        """Wait until it is known that programs of `node` listen there, and not of the former."""
+        """Wait until the state shows listeners on these ports on `node`, and none on `former`."""
 
         def is_known() -> bool:
             found = self._find_listeners()

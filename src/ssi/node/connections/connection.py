@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One end of a connection, as a process has it."""
+"""A process's end of a connection."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def is_within(address: str) -> bool:
 
 
 def find_node(address: str) -> int | None:
-    """Return the node that has an address, None if that is no single one's."""
+    """Return the node that has an address, None if the address belongs to no single node."""
     return _NODES.get(address)
 
 
@@ -71,12 +71,12 @@ class Connection:
 
     @property
     def coming(self) -> bytes:
-        """What packets to this end have in their heads."""
+        """The KEY of packets to this end."""
         return self._name(self.other, self.own, self.other_port, self.own_port)
 
     @property
     def going(self) -> bytes:
-        """What packets from this end have in their heads."""
+        """The KEY of packets from this end."""
         return self._name(self.own, self.other, self.own_port, self.other_port)
 
     def _name(self, source: str, target: str, source_port: int, target_port: int) -> bytes:
@@ -90,7 +90,7 @@ class Connection:
 
     @classmethod
     def read(cls, coming: bytes) -> Connection:
-        """Return the one to which such packets come; its home is not known."""
+        """Return the end that receives packets with the KEY `coming`; its home is not known."""
         other, own, other_port, own_port, number = KEY.unpack(coming)
         protocol = next(one for one, its in NUMBERS.items() if its == number)
         return cls(read_address(own), own_port, read_address(other), other_port, protocol)

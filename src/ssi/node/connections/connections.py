@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Connections that move with their process: their other ends notice no more than a pause.
 
-From when the process stands still its node keeps the packets that come to it. Where it is restored
-its packets are kept, too, until it goes on. What is left of it where it was ends in silence.
+The source keeps the packets for a process from when the process is frozen. The target keeps the
+packets too, until the process goes on. The sockets left on the source end silently.
 
-The cluster's address leads to any node: its director is told where a connection is now. One with a
-node's own address, 127.0.0.1 or ::1 goes on by that node: its home.
+A cluster address leads to any node: ssid tells the director where a connection is now. A connection
+with a node's own address, 127.0.0.1 or ::1 goes on through that node: its home.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ from ssi.node.waiting import wait_until
 logger = logging.getLogger(__name__)
 
 ACCEPTED_S = 1.0
-"""A process that is about to move may take so long to accept who has connected to it."""
+"""A process that is about to move may take so long to accept its pending connections."""
 
 LATE_MS = 10_000
 """Packets that were under way are led on for so long."""
 
 DIRECTORS = 3
-"""That may die one after the other while one is told."""
+"""So many directors may die in a row while ssid tries to tell the director."""
 
 TAKES_OVER_S = 10.0
 
@@ -65,7 +65,7 @@ async def _surviving() -> AsyncIterator[None]:
 
 
 class Connections:
-    """Those of processes that leave this node or come to it."""
+    """The connections of processes that leave this node or arrive here."""
 
     def __init__(self, settings: Settings, cluster: Cluster, asking: Asking, ics: Ics) -> None:
         self._cluster = cluster
@@ -73,7 +73,7 @@ class Connections:
         self._packets = Packets(settings.interface)
         self._keep = Keep()
         self._opening = asyncio.Lock()
-        """Of ports: those of one process after the other."""
+        """Lets ssid change the ports of only one process at a time."""
         self.leftovers = Leftovers(self._packets, cluster, asking, ics)
         self.on_listening: Callable[[], None] = lambda: None
         """Is called when a process that listens has come here, or left."""
@@ -83,7 +83,7 @@ class Connections:
     def _node(self) -> int:
         return self._asking.node
 
-    # -- what a process has ----------------------------------------------------------------------
+    # -- the sockets of a process ----------------------------------------------------------------
 
     def find_obstacles(self, pid: int) -> Iterator[str]:
         """Tell which sockets keep a process on this node; raises OSError."""
@@ -98,7 +98,7 @@ class Connections:
                 yield f"descriptor {fd} is a {name} socket that process {users[0]}{more} as well"
 
     def has_any(self, pid: int) -> bool:
-        """Tell whether a process is connected by TCP or UDP, or others may connect to it."""
+        """Tell whether a process has a connected or listening TCP or UDP socket."""
         return bool(sockets.list_of(pid))
 
     def _describe_obstacle(self, one: sockets.Socket) -> str:
@@ -123,20 +123,20 @@ class Connections:
         return self._node if ipaddress.ip_address(address).is_loopback else find_node(address)
 
     def _connect(self, its: Collection[sockets.Socket]) -> Iterator[Connection]:
-        """Yield what is connected."""
+        """Yield the connection of each connected socket."""
         led = self._packets.read(Map.GOING) if its else {}
         for one in its:
             home = self._find_home(one.own)
             if one.other_port and home is not None:
                 found = Connection(*one.ends, one.protocol, home)
-                # One by 127.0.0.1 may have come from another node.
+                # A connection by 127.0.0.1 may have come from another node.
                 node = node_of(led.get(found.going, 0))
                 yield dataclasses.replace(found, home=node) if node else found
 
-    # -- where it leaves -------------------------------------------------------------------------
+    # -- on the source ---------------------------------------------------------------------------
 
     async def close(self, move: str, pid: int) -> int:
-        """Have nobody new connect to a process; return how many it has not accepted in time."""
+        """Hold back new connections to a process; return the number not accepted in time."""
         its = sockets.list_of(pid).values()
         ports = sorted({one.port for one in its if one.listens})
         if not ports:
@@ -152,9 +152,10 @@ class Connections:
         return _count_waiting(pid, ports, Protocol.TCP)
 
     def hold(self, move: str, pid: int) -> None:
-        """Keep what comes to a process that stands still, and what it sends; raises OSError.
+        """Keep the packets to and from a frozen process; raises OSError.
 
-        Should it end now, only one that is nowhere else may tell that.
+        If the process ends now, its peers may learn of the end only if no other node has the
+        process.
         """
         its = sockets.list_of(pid).values()
         ports = sorted({one.port for one in its if one.listens})
@@ -166,7 +167,7 @@ class Connections:
         self._keep_packets(connections)
 
     def list_of(self, move: str) -> Moving:
-        """Return what a process has that leaves."""
+        """Return the connections and ports of a leaving process."""
         return moving.find(move) or NONE
 
     @_surviving()
@@ -186,7 +187,7 @@ class Connections:
 
     @_surviving()
     async def open_ports(self, move: str, target: int) -> None:
-        """Let those go on who have begun to connect to a process that goes on elsewhere."""
+        """Release the clients that have begun to connect to a process that has moved away."""
         its = moving.find(move)
         if its is None:
             return
@@ -202,7 +203,7 @@ class Connections:
 
     @_surviving()
     async def stay(self, move: str) -> None:
-        """Have all be as it was: the process goes on here."""
+        """Undo the changes for a move: the process goes on here."""
         its = moving.find(move)
         if its is None:
             return
@@ -213,7 +214,7 @@ class Connections:
         finally:
             await self._end(move)
 
-    # -- where it comes to -----------------------------------------------------------------------
+    # -- on the target ---------------------------------------------------------------------------
 
     def expect(self, move: str, its: Moving, source: int) -> None:
         """Have a process that is restored here neither send nor miss anything; raises OSError."""
@@ -242,14 +243,14 @@ class Connections:
                 await self._tell_homes(its, self._node)
             self._open(its)
         finally:
-            # The next daemon would take what is still written down for a move that has failed.
+            # The next ssid would take a remaining record for a failed move.
             await self._end(move)
         if its.ports:
             self.on_listening()
 
     @_surviving()
     async def refuse(self, move: str) -> None:
-        """Have nothing be left of a process that has ended here: it goes on where it was."""
+        """Remove the connections of a copy that has ended here: the process stays on the source."""
         its = moving.find(move)
         if its is None:
             return
@@ -257,7 +258,7 @@ class Connections:
         self._lead_on(its, its.source)
         await self._end(move)
 
-    # -- by whose address they go ----------------------------------------------------------------
+    # -- homes and the director ------------------------------------------------------------------
 
     async def _tell_homes(self, its: Moving, target: int) -> None:
         """Tell the director and the homes of the connections that the process is on `target`."""
@@ -275,14 +276,14 @@ class Connections:
             logger.warning("node%d does not lead connections on: %s", home, error)
 
     async def _tell_director(self, name: str, words: Message) -> int:
-        """Tell the node that receives for the cluster's address; return which that is."""
+        """Send a request to the director; return the director's node number."""
         director = self._node
         for _ in range(DIRECTORS):
             try:
                 director = await self._find_director()
                 await self._asking.ask(director, name, words)
             except NodeLost:
-                continue  # another one takes over
+                continue  # another director takes over
             except (SsiError, TimeoutError) as error:
                 logger.warning("the cluster's addresses do not lead on: %s", error)
             break
@@ -358,7 +359,7 @@ class Connections:
         moving.forget(move)
 
     async def settle_others(self, moves: Collection[str]) -> None:
-        """Undo what a daemon before this one has begun for moves other than these."""
+        """Undo the changes of an earlier ssid for all moves but `moves`."""
         for move in set(moving.list_moves()) - set(moves):
             its = moving.find(move)
             await (self.refuse(move) if its and its.source else self.stay(move))
@@ -369,7 +370,7 @@ def _mark_ports(ports: Collection[Port], mark: int | None) -> dict[bytes, int | 
 
 
 def _count_waiting(pid: int, ports: Collection[Port], *protocols: Protocol) -> int:
-    """Return what has come to a process's ports that it has not accepted or read."""
+    """Count the connections and data on a process's ports that are not accepted or read yet."""
     if not ports:
         return 0
     beginning = sum(one.begins and one.port in ports for _, one in sockets.list_all())

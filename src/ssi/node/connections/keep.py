@@ -14,7 +14,7 @@ from ssi.node.waiting import by_own_thread
 
 DEVICE = "ssi-kept"
 ROOM = 5000
-"""Packets that it keeps; their senders repeat the others."""
+"""The most packets that the device keeps; the senders repeat further packets."""
 
 _TUN = "/dev/net/tun"
 _SET_DEVICE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
@@ -28,16 +28,16 @@ _MOST = 1 << 17
 
 
 class Keep:
-    """What is kept."""
+    """The device with the kept packets."""
 
     def __init__(self) -> None:
         self._file = -1
         self._letting_go = asyncio.Lock()
 
     def open(self) -> None:
-        """Keep what comes from now on; raises OSError.
+        """Keep arriving packets from now on; raises OSError.
 
-        Without this daemon the device loses packets, but it stays: no others get them.
+        Without ssid the device drops packets but still exists, so the packets go nowhere else.
         """
         if self._file >= 0:
             return
@@ -56,7 +56,7 @@ class Keep:
         self._file = file
 
     async def let_go(self) -> None:
-        """Have all that is kept come in again: what is still to be kept comes back here."""
+        """Reinject all kept packets; a packet that is still to be kept returns to the device."""
         async with self._letting_go:
             if self._file >= 0:
                 await by_own_thread(self._let_go)
@@ -67,5 +67,5 @@ class Keep:
             while True:
                 kept.append(os.read(self._file, _MOST))
         for packet in kept:
-            with contextlib.suppress(OSError):  # as if the network had lost it
+            with contextlib.suppress(OSError):  # as if the network had lost the packet
                 os.write(self._file, packet)

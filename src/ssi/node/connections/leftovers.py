@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ways of connections that have ended, or whose other node has: they are forgotten.
+"""Removes the ways of connections that have ended, or whose other node has died.
 
-A connection that has moved goes on by its home: that leads what comes to the connection's node, and
-the connection's node leads back what it sends.
+A moved connection goes on through its home. The home leads incoming packets to the connection's
+node, and that node leads outgoing packets back.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ LOOK_S = 30.0
 
 
 class Leftovers:
-    """Those of this node."""
+    """The leftover ways of this node."""
 
     def __init__(self, packets: Packets, cluster: Cluster, asking: Asking, ics: Ics) -> None:
         self._packets = packets
         self._cluster = cluster
         self._asking = asking
         self._missing: set[bytes] = set()
-        """What was missing at the last look: a process may be on its way."""
+        """The connections that were missing at the last look: their process may be moving."""
         ics.serve("connections-have", self._answer_have)
 
     async def run(self) -> None:
@@ -72,13 +72,13 @@ class Leftovers:
         orphans = []
         for key, mark in coming.items():
             one = Connection.read(key)
-            # One by 127.0.0.1 is led back to its home, once its process goes on here.
+            # A connection by 127.0.0.1 is led back to its home, once its process goes on here.
             home = node_of(going.get(one.going, 0)) or find_node(one.own)
             if mark == HERE and home and home not in alive:
                 orphans.append(one)
             elif node := self._cluster.node if mark == HERE else node_of(mark):
                 by_node.setdefault(node, []).append(one)
-        # Their processes hear that they have ended: nothing leads to the other end any more.
+        # The processes see these connections end: nothing leads to the other end any more.
         sockets.end(orphans)
         ended, missing = orphans, set()
         for node, connections in by_node.items():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a process has of TCP and UDP when it moves, written down for the next daemon."""
+"""The TCP and UDP sockets of a moving process, recorded for the next ssid."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ FOLDER = Path("/run/ssi/connections")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Moving:
-    """Its connections, and the ports on which it listens."""
+    """The connections and listening ports of a moving process."""
 
     connections: Sequence[Connection] = ()
     ports: Sequence[Port] = ()
     pid: Natural = 0
     source: Natural = 0
-    """The node that it comes from; 0: this one, which it leaves."""
+    """The source of the move; 0: the process leaves this node."""
 
     def list_of(self, home: int) -> list[Connection]:
         """Return the connections that come by a node's address."""
         return [one for one in self.connections if one.home == home]
 
     def list_foreign(self, node: int) -> list[Connection]:
-        """Return those that come by the address of another node than this."""
+        """Return the connections that come by the address of a node other than `node`."""
         return [one for one in self.connections if one.home not in {0, node}]
 
     def save(self, move: str) -> None:
-        """Have the next daemon know it."""
+        """Write the record for the next ssid."""
         FOLDER.mkdir(mode=0o700, exist_ok=True)
         replace_file(FOLDER / move, wire.encode(self))
 
@@ -45,7 +45,7 @@ NONE = Moving()
 
 
 def find(move: str) -> Moving | None:
-    """Return what a process has that is under way, None if it has nothing."""
+    """Return the sockets of a moving process, None for a process without sockets."""
     try:
         return wire.load(Moving, json.loads(read_text(FOLDER / move)))
     except (OSError, ValueError):
@@ -53,7 +53,7 @@ def find(move: str) -> Moving | None:
 
 
 def forget(move: str) -> None:
-    """It has moved, or not."""
+    """Remove the record of a move that has succeeded or failed."""
     (FOLDER / move).unlink(missing_ok=True)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What of nftables' language this daemon speaks: a table, its maps and rules."""
+"""The part of nftables' protocol that ssid uses: a table, its maps and rules."""
 
 from __future__ import annotations
 
@@ -47,17 +47,17 @@ def word(kind: int, text: str) -> bytes:
     return attribute(kind, text.encode() + b"\0")
 
 
-# -- what there is -------------------------------------------------------------------------------
+# -- chains and maps -----------------------------------------------------------------------------
 
 
 def chain(table: str, name: str, kind: str, hook: int, priority: int) -> bytes:
-    """Return what makes a chain through which packets come."""
+    """Return the message that makes a chain through which packets come."""
     place = nest(4, number(1, hook), attribute(2, struct.pack(">i", priority)))
     return HEAD + word(1, table) + word(3, name) + place + word(7, kind)
 
 
 def mapping(table: str, name: str, size: int, identity: int) -> bytes:
-    """Return what makes a map from keys of `size` bytes to marks."""
+    """Return the message that makes a map from keys of `size` bytes to marks."""
     key, value = number(4, 0) + number(5, size), number(6, 0) + number(7, _MARK_SIZE)
     flags = number(3, _IS_MAP | _HAS_TIMEOUTS)
     return HEAD + word(1, table) + word(2, name) + flags + key + value + number(10, identity)
@@ -66,7 +66,7 @@ def mapping(table: str, name: str, size: int, identity: int) -> bytes:
 def elements(
     table: str, name: str, some: Iterable[tuple[bytes, bytes | None]], *, lasts_ms: int = 0
 ) -> bytes:
-    """Return what names elements of a map: keys with their marks, or keys alone."""
+    """Return the message that names elements of a map: keys with their marks, or keys alone."""
     listed = []
     for key, value in some:
         parts = [nest(_KEY, attribute(_VALUE, key))]
@@ -79,7 +79,7 @@ def elements(
 
 
 def read_elements(told: bytes) -> Mapping[bytes, bytes]:
-    """Return what the kernel has told of a map."""
+    """Return the elements of a map from the kernel's answer."""
     found = {}
     listed, start = read_attributes(told[len(HEAD) :]).get(3, b""), 0
     while start < len(listed):
@@ -94,7 +94,7 @@ def read_elements(told: bytes) -> Mapping[bytes, bytes]:
 
 
 def rule(table: str, name: str, *expressions: bytes) -> bytes:
-    """Return what adds a rule to a chain."""
+    """Return the message that adds a rule to a chain."""
     return HEAD + word(1, table) + word(2, name) + nest(4, *expressions)
 
 
@@ -169,7 +169,7 @@ def set_mark(register: int) -> bytes:
 
 
 def mark_by(name: str, identity: int, register: int) -> bytes:
-    """Mark the packet as a map says of what is in a register; go on only if it does."""
+    """Mark the packet with a map's value for the key in a register; go on only after a match."""
     return _express(
         "lookup", word(1, name), number(2, register), number(3, FIRST), number(4, identity)
     ) + set_mark(FIRST)

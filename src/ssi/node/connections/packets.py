@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What becomes of the packets of single connections: they are kept, led to another node, or lost.
+"""Keeps, redirects or drops the packets of single connections.
 
-The kernel looks them up in a table of nftables, which marks them; the mark is their way
-(ssi.node.connections.ways). The table outlives this daemon.
+The kernel looks each packet up in a table of nftables, which marks the packet; the mark selects the
+way (ssi.node.connections.ways). The table outlives ssid.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Packets:
         self._is_there = False
 
     def _prepare(self, line: Netlink) -> None:
-        """Have the table; a daemon before this one may have made it."""
+        """Make the table, unless an earlier ssid has done so."""
         if self._is_there:
             return
         try:

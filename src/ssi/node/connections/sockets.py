@@ -29,7 +29,7 @@ _BEGINS, _UNCONNECTED, _LISTENS = 3, 7, 10
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Socket:
-    """One that is bound or connected."""
+    """A socket that is bound or connected."""
 
     protocol: Protocol
     state: int
@@ -38,24 +38,24 @@ class Socket:
     other: str
     other_port: int
     unread: int
-    """What the process has not read; of one that listens, connections that it has not accepted."""
+    """Unread bytes; for a listening socket, the connections that are not accepted yet."""
     name: bytes = b""
-    """Asks the kernel for this one and no other."""
+    """The request that names exactly this socket to the kernel."""
 
     @property
     def begins(self) -> bool:
-        """Tell whether it is about to be a connection that nobody has accepted."""
+        """Tell whether the socket is an incoming connection in its handshake, not accepted yet."""
         return self.state == _BEGINS
 
     @property
     def listens(self) -> bool:
-        """Tell whether others may connect to it, or send to it."""
+        """Tell whether clients may connect or send to the socket."""
         unconnected = _LISTENS if self.protocol is Protocol.TCP else _UNCONNECTED
         return self.state == unconnected and self.own_port > 0
 
     @property
     def port(self) -> Port:
-        """Return its own."""
+        """Return the local port."""
         return Port(self.protocol, self.own_port)
 
     @property
@@ -69,9 +69,9 @@ def _name(family: int, address: bytes) -> str:
 
 
 def list_all() -> Iterator[tuple[int, Socket]]:
-    """Yield all with their inodes; raises OSError.
+    """Yield all sockets with their inodes; raises OSError.
 
-    A connection that nobody has accepted has 0.
+    A connection that is not accepted yet has inode 0.
     """
     with contextlib.closing(Netlink(_SOCK_DIAG)) as line:
         for protocol in Protocol:
@@ -86,7 +86,7 @@ def list_all() -> Iterator[tuple[int, Socket]]:
 
 
 def list_of(pid: int) -> dict[int, Socket]:
-    """Return a process's by their descriptors, each once; raises OSError."""
+    """Return a process's sockets by their descriptors, each socket once; raises OSError."""
     fds = {
         int(target.partition("[")[2].rstrip("]")): fd
         for fd, target in list_open(pid) if target.startswith("socket:")
@@ -95,11 +95,11 @@ def list_of(pid: int) -> dict[int, Socket]:
 
 
 def resume(pid: int) -> None:
-    """Have connections of a process go on that CRIU has paused, and not resumed: it was killed."""
+    """Resume the connections of a process that a killed CRIU has left paused."""
     for fd, one in list_of(pid).items():
         if one.protocol is Protocol.TCP and not one.listens:
             with (
-                contextlib.suppress(OSError),  # it has been closed, or the process has ended
+                contextlib.suppress(OSError),  # the socket is closed, or the process has ended
                 duplicated(pid, fd) as mine,
                 socket.socket(fileno=os.dup(mine)) as line,
             ):
@@ -108,11 +108,11 @@ def resume(pid: int) -> None:
 
 
 def end(connections: Collection[Connection]) -> None:
-    """End what is left of TCP connections; the kernel sends resets. Raises OSError."""
+    """Destroy the remaining sockets of TCP connections; the kernel sends resets. Raises OSError."""
     wanted = {one.ends for one in connections if one.protocol is Protocol.TCP}
-    # Without a socket's own name the kernel would end one that listens on the port.
+    # Without a socket's own name the kernel would destroy the listener on the port.
     found = [one for _, one in list_all() if one.ends in wanted and one.protocol is Protocol.TCP]
     with contextlib.closing(Netlink(_SOCK_DIAG)) as line:
         for one in found:
-            with contextlib.suppress(FileNotFoundError):  # it has ended by itself
+            with contextlib.suppress(FileNotFoundError):  # the socket has ended by itself
                 line.ask(_DESTROY, one.name)

@@ -12,39 +12,39 @@ from ssi.node.routes import Routes, Rule
 SYSCTL = Path("/proc/sys/net")
 
 PREFERENCE = 400
-"""Of the rules for marks: before all others (ssi.node.address.place)."""
+"""The preference of the rules for marks: before all other rules (ssi.node.address.place)."""
 
 HERE = 0x55100
-"""Marks what is for this node, whatever its address is. That and N: what is for node N."""
+"""Marks a packet for this node, whatever its address is. HERE + N marks a packet for node N."""
 
 KEPT, LOST = HERE + 0xFF, HERE + 0xFE
-"""Mark what is kept until it is let go (ssi.node.connections.keep), and what is thrown away."""
+"""Mark a packet to keep until its release (ssi.node.connections.keep), and a packet to drop."""
 
 CRIUS = 0xC114
-"""Marks what CRIU sends to a socket that it restores, as if the other end had."""
+"""Marks a packet that CRIU sends to a restored socket in the name of the other end."""
 
 _TABLES = 5000
 
 
 def mark_of(node: int) -> int:
-    """Return the mark of what goes to another node."""
+    """Return the mark of packets that go to another node."""
     return HERE + node
 
 
 def node_of(mark: int) -> int:
-    """Return the node to which a mark leads, 0 if it leads to none."""
+    """Return the node to which a mark leads, 0 for none."""
     return mark - HERE if HERE < mark < LOST else 0
 
 
 class Ways:
-    """Those that this daemon has made: they stay when it ends."""
+    """The ways that this ssid has made, which outlive ssid."""
 
     def __init__(self, interface: str) -> None:
         self._interface = interface
         self._known: set[int] = set()
 
     def open(self, mark: int) -> None:
-        """Have a way for what has this mark; raises OSError."""
+        """Make a way for packets with this mark; raises OSError."""
         if mark in self._known or mark == LOST:
             return
         with Routes() as line:
@@ -56,8 +56,8 @@ class Ways:
 
     def _prepare(self, line: Routes) -> None:
         for interface in self._interface, DEVICE:
-            # Packets by 127.0.0.1 go through the network when one end has moved. What was kept
-            # comes in again, from whatever address.
+            # Packets by 127.0.0.1 go through the network when one end has moved. Kept packets come
+            # in again, from whatever address.
             for name in "accept_local", "route_localnet":
                 (SYSCTL / "ipv4/conf" / interface / name).write_text("1")
         (SYSCTL / "ipv6/conf/all/forwarding").write_text("1")

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Moving processes: what CRIU dumps on one node is restored on another."""
+"""Moving processes: CRIU dumps a process on one node and restores the process on another."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One process on its way here: what this daemon knows of it, and what the next one must know."""
+"""The state of one arriving process, and its record for the next ssid."""
 
 from __future__ import annotations
 
@@ -28,38 +28,38 @@ logger = logging.getLogger(__name__)
 
 RECORD = "record"
 GIVEN_UP = "given-up"
-"""Beside the images, from when what has stood for the process is given up for it."""
+"""A file beside the images: the ghost or stand-in has been given up for the process."""
 
 
 class Stage(enum.IntEnum):
     COMES = enum.auto()
-    """It is restored meanwhile."""
+    """CRIU is restoring the process."""
     READY = enum.auto()
-    """It is, and held."""
+    """The process is restored and held."""
     FAILED = enum.auto()
     """CRIU has ended."""
     REFUSED = enum.auto()
-    """It goes on where it comes from."""
+    """The process goes on at the source."""
     BACK = enum.auto()
-    """It is not restored, and about to be again what has stood for it."""
+    """The restore has failed; the process is about to become its ghost or stand-in again."""
     GOES_ON = enum.auto()
-    """CRIU is told to let it."""
+    """ssid tells CRIU to let the process run."""
     ENDS = enum.auto()
-    """CRIU is told that it does not."""
+    """ssid tells CRIU to kill the process."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class Stood:
-    """What has stood for a process here, and is to become it: one of the first two."""
+    """The local ghost or stand-in that is to become the arriving process."""
 
     ghost: Ghost | None = None
-    """A ghost, a remnant or a placeholder, as it was; and is again, if it cannot be restored."""
+    """A ghost, remnant or placeholder in its earlier state, to which a failed restore returns."""
     stand_in: StandIn | None = None
     kept: dict[int, int] = dataclasses.field(default_factory=dict)
     """Duplicates of the ghost's descriptors."""
 
     def has(self, file: File) -> bool:
-        """Tell whether there is a duplicate of what a descriptor leads to."""
+        """Tell whether `kept` has a duplicate of the descriptor to which `file` leads."""
         return self.ghost is not None and file.is_of(self.ghost) and file.fd in self.kept
 
     def close(self) -> None:
@@ -74,28 +74,28 @@ class Arrival(Course):
 
     folder: Path
     source: int
-    """The node that it comes from."""
+    """The node that the process leaves."""
     wishes: Wishes
     stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
     lazy: bool = False
-    """A pager brings its memory."""
+    """A pager fetches the memory of the process."""
     body: Body | None = None
-    """None for one that comes home."""
+    """None for a process that comes home."""
     stood: Stood | None = None
     given_up: bool = False
-    """What has stood for it there is none any more."""
+    """The ghost or stand-in has been given up for the process."""
     restorer: Holder | None = None
-    """CRIU, when it is no more the process itself."""
+    """CRIU, after CRIU has forked away from the process."""
     takers: list[Holder] = dataclasses.field(default_factory=list)
-    """Who waits for what it has locked."""
+    """The helpers that wait for the locks of the process."""
     settling: asyncio.Task[None] | None = None
-    """Has it ready and written down, or ends it."""
+    """The task that restores and records the process, or ends the arrival."""
     ending: asyncio.Task[None] | None = None
-    """Lets it go on, or not."""
+    """The task that lets the process run, or kills the process."""
 
     @property
     def move(self) -> str:
-        """What its move is called."""
+        """The name of the move."""
         return self.folder.name
 
     @property
@@ -108,24 +108,24 @@ class Arrival(Course):
 
     @property
     def criu_pid(self) -> int:
-        """CRIU's PID, 0 as long as it is the process itself."""
+        """CRIU's PID; 0 until CRIU has forked away from the process."""
         return self.restorer.pid if self.restorer else 0
 
     def give_up(self) -> None:
-        """Have it known that what stands for the process is about to be none any more."""
+        """Record that the ghost or stand-in is about to be given up."""
         (self.folder / GIVEN_UP).touch()
         self.given_up = True
 
     def take_back(self) -> None:
-        """Have the process be its ghost again, or its stand-in: it is not restored."""
+        """Record that the process becomes its ghost or stand-in again: the restore has failed."""
         self.given_up = False
         (self.folder / GIVEN_UP).unlink(missing_ok=True)
         self.reach(Stage.BACK)
 
     async def wait_ready(self, end: Awaitable[object], locks: Locks) -> None:
-        """Wait until it is held, or raise CannotMove with the reason why it has ended.
+        """Wait until the process is held, or raise CannotMove with the reason for its end.
 
-        `end` tells that what becomes the process has ended.
+        `end` completes when the task that CRIU turns into the process has ended.
         """
         words = [end, self.wait(Stage.READY)]
         still = await wait_first(words, lambda: spent(self.pid, self.criu_pid))
@@ -139,13 +139,13 @@ class Arrival(Course):
             raise criu.CannotMove(criu.read_errors(self.folder) if still else "CRIU does nothing")
 
     async def wait_settled(self) -> None:
-        """Wait until it is ready, and that is written down; or it will never be."""
+        """Wait until the process is ready and recorded, or the restore has failed."""
         if self.settling:
             await asyncio.wait([self.settling])
 
     @classmethod
     def find(cls, folder: Path) -> Arrival | None:
-        """Return what a daemon before this one has saved; not its body."""
+        """Return the arrival that an earlier ssid has saved, without its body."""
         try:
             saved = json.loads(read_text(folder / RECORD))
         except (OSError, ValueError):
@@ -159,7 +159,7 @@ class Arrival(Course):
         return arrival
 
     def save(self) -> None:
-        """Have the next daemon know it: it is ready."""
+        """Record for the next ssid that the process is ready."""
         saved = {"source": self.source, "wishes": self.wishes, "criu": self.restorer}
         write_bytes(self.folder / RECORD, wire.encode(saved))
 
@@ -168,7 +168,7 @@ class Arrival(Course):
         return (self.folder / RECORD).exists()
 
     async def has_locks(self) -> bool:
-        """Wait until nobody waits for its locks; tell whether it has them."""
+        """Wait until all takers have ended; tell whether the process has its locks."""
         if not self.wishes.locks:
             return True
         for taker in self.takers:

@@ -71,21 +71,21 @@ class Arrivals:
         self._standing = Standing(places, pagers, self._locks)
         self._all: dict[str, Arrival] = {}
         self._lost: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
-        """Moves for which something was given up here, and of which nothing came."""
+        """Failed moves for which this node gave up a ghost or stand-in."""
         self._tasks = Tasks()
         self._ready = asyncio.Event()
-        """Those that a daemon before this one had are known."""
+        """Set when the arrivals of the previous ssid are known."""
         ics.serve("arrive", self._answer_arrive)
         ics.serve("arrive-ready", self._answer_ready)
         ics.serve("arrive-end", self._answer_end)
 
     @property
     def moves(self) -> set[str]:
-        """Those that are under way."""
+        """The moves that are under way."""
         return set(self._all)
 
     async def take_over(self) -> None:
-        """Wait for word about those that were ready in the daemon before this one; end the others.
+        """Await the verdict on the previous ssid's ready arrivals; end its other arrivals.
 
         The bodies have been found.
         """
@@ -101,7 +101,7 @@ class Arrivals:
             self._tasks.spawn(self._await_word(arrival))
         for body in self._bodies.arriving:
             if not any(arrival.body is body for arrival in self._all.values()):
-                # Before it may come again.
+                # The body must end before the process can arrive again.
                 await self._end_body(body)
         for folder in lost:
             if (folder / GIVEN_UP).exists():
@@ -117,7 +117,7 @@ class Arrivals:
         )
 
     async def _await_word(self, arrival: Arrival) -> None:
-        """Hear from the node that it comes from what becomes of it, or find out if that is dead."""
+        """Get the source's verdict on the arrival, or find the verdict if the source is dead."""
         try:
             question = {"move": arrival.move}
             answer = await self._asking.ask(
@@ -136,14 +136,14 @@ class Arrivals:
         await self._end(arrival, goes_on=goes_on)
 
     async def _is_last(self, arrival: Arrival) -> bool:
-        """Tell whether what came here is the process: where it came from is dead."""
+        """Tell whether the restored copy counts as the process, given that the source is dead."""
         if arrival.body is None:
             return True
         with contextlib.suppress(NodeLost):
             words = {"id": arrival.wishes.ghost}
             answer = await self._asking.ask(arrival.wishes.home, "ghost-where", words)
             return wire.get_int(answer, "node", 0, MAX_NODE) == self._places.node
-        # So is who would see its death: nothing else is left of it.
+        # The home, which would see the death, is dead too: only this copy is left.
         return True
 
     async def _answer_arrive(self, call: Call) -> Message:
@@ -164,15 +164,15 @@ class Arrivals:
             raise
         arrival = Arrival(folder, call.node, wishes, lazy=lazy)
         self._add(arrival)
-        # Not by the asker's task: the connection to him may break meanwhile.
+        # Not in the caller's task: the connection to the caller may break meanwhile.
         arrival.settling = self._tasks.spawn(self._settle(arrival))
-        # It may have nobody to tell.
+        # The task may have no caller left to receive its exception.
         arrival.settling.add_done_callback(lambda task: task.cancelled() or task.exception())
         await asyncio.shield(arrival.settling)
         return {}
 
     async def _settle(self, arrival: Arrival) -> None:
-        """Have it restored and held, and write that down; raises CannotMove."""
+        """Restore and hold the process, and record the arrival; raises CannotMove."""
         self._tasks.spawn(self._await_word(arrival))
         pid, wishes = arrival.pid, arrival.wishes
         try:
@@ -180,7 +180,7 @@ class Arrivals:
             rewrite.set_clocks(arrival.folder, wishes.clocks.now())
             await self._locks.check(wishes.locks)
             self._connections.expect(arrival.move, wishes.sockets, arrival.source)
-            # CRIU looks at it in /proc.
+            # CRIU looks at the process in /proc.
             self._places.arriving.add(pid)
             await self._places.tell_move(pid)
             try:
@@ -188,7 +188,7 @@ class Arrivals:
             except OSError as error:
                 raise criu.CannotMove(error.strerror or "its children have no place") from error
             highest = max(rewrite.find_highest(arrival.folder), *(child.pid for child in away), 0)
-            # Its threads and its children may have PIDs of any node.
+            # Threads and children of the process may have PIDs of any node.
             with any_pid(self._places.node, highest):
                 if ghost := self._ghosts.find(pid):
                     await self._standing.restore(arrival, ghost)
@@ -205,7 +205,7 @@ class Arrivals:
             raise
 
     async def _receive(self, call: Call, folder: Path) -> Wishes:
-        """Have images and pages come into a folder; return what is wished with them."""
+        """Receive images and pages into a folder; return the source's wishes."""
         way = Way(wire.get_int(call.body, "way", 0, len(Way) - 1))
         pid = wire.get_int(call.body, "pid", 1, MAX_PID)
         ghost = self._ghosts.find(pid)
@@ -235,10 +235,10 @@ class Arrivals:
             raise criu.CannotMove(f"node{self._places.node} gets no images: {error}") from error
         return wishes
 
-    # -- to a node where it is a stranger --------------------------------------------------------
+    # -- to a node without a ghost or stand-in of the process ------------------------------------
 
     async def _restore(self, arrival: Arrival) -> None:
-        """Have it restored and held; raises CannotMove."""
+        """Restore and hold the process; raises CannotMove."""
         wishes = arrival.wishes
         arrival.body = body = self._bodies.expect(
             wishes.ghost, wishes.home, wishes.tty, pinned=wishes.pinned
@@ -256,7 +256,7 @@ class Arrivals:
             raise criu.CannotMove(f"it cannot be restored: {error}") from error
 
     async def _find_place(self, arrival: Arrival, body: Body) -> tuple[Program, StandIn | None]:
-        """Return what is to become the process, and below whom."""
+        """Return the program that becomes the process, and the stand-in that is its parent."""
         wishes = arrival.wishes
         leads = wishes.session == wishes.pid
         group = LEADS if wishes.group == wishes.pid else wishes.group
@@ -272,19 +272,19 @@ class Arrivals:
         )  # fmt: skip
         return program, above
 
-    # -- what becomes of it ---------------------------------------------------------------------
+    # -- the end of an arrival ------------------------------------------------------------------
 
     async def _end(self, arrival: Arrival, *, goes_on: bool) -> None:
-        """Let it go on, or not; once."""
+        """Let the process run, or kill the process; only the first call counts."""
         if arrival.ending is None:
-            # Not by the task of somebody who asks: the connection to him may break meanwhile.
+            # Not in a caller's task: the connection to the caller may break meanwhile.
             arrival.ending = self._tasks.spawn(self._tell_end(arrival, goes_on=goes_on))
         await asyncio.shield(arrival.ending)
 
     async def _tell_end(self, arrival: Arrival, *, goes_on: bool) -> None:
         if goes_on:
-            # Who wants the move need not wait for the rest, and CRIU takes the processor as soon as
-            # it hears that.
+            # The requester of the move need not wait for the rest, and CRIU takes the processor as
+            # soon as CRIU has the verdict.
             self._tasks.spawn(self._tell_runs(arrival))
             await asyncio.sleep(0)
         body = arrival.body
@@ -298,7 +298,7 @@ class Arrivals:
         arrival.reach(Stage.GOES_ON if goes_on else Stage.ENDS)
         await self._relays.begin(arrival.move, goes_on=goes_on)
         faults.hit("arrival-ended", arrival.criu_pid)
-        # The next daemon must know of it until CRIU has heard.
+        # The record must stay for the next ssid until CRIU has the verdict.
         if arrival.restorer:
             if not goes_on:
                 arrival.restorer.kill()
@@ -323,12 +323,12 @@ class Arrivals:
             await self._asking.ask(arrival.source, "depart-runs", {"move": arrival.move})
 
     async def _end_helpers(self, move: str) -> None:
-        """Have nobody left who worked for a process that will not run here; it has ended."""
+        """Kill the pager and the lock takers of a process that has ended without running here."""
         self._pagers.kill(move)
         await asyncio.to_thread(end_takers, move)
 
     async def _end_body(self, body: Body) -> None:
-        """Have nothing left of one that will not run here."""
+        """Kill and drop a body that will not run here."""
         if body.pid and body.status is None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(body.pid, signal.SIGKILL)
@@ -365,7 +365,7 @@ class Arrivals:
             else:
                 fd = await self._open(arrival, file)
         except OSError as error:
-            # Asked again it would be no better.
+            # A repeated request would fail as well.
             logger.warning("move %s: file %d: %s", arrival.move, entry, error)
             return Answer(Verdict.REFUSED)
         return Answer(Verdict.GO_ON, fd)
@@ -380,7 +380,7 @@ class Arrivals:
         self._tasks.spawn(watch())
 
     async def _open(self, arrival: Arrival, file: File) -> int:
-        """Return a descriptor for one of the process's."""
+        """Return a descriptor for an open file of the process."""
         flags = file.flags & (os.O_ACCMODE | os.O_NONBLOCK)
         saved = path_of(arrival.folder, file.entry)
         if (stood := arrival.stood) and stood.has(file):
@@ -390,7 +390,7 @@ class Arrivals:
             return await self._device.open(file.process, flags)
         owner, is_own = arrival.body, file.ghost == arrival.wishes.ghost
         if not file.node or (owner is None and is_own):
-            handle = FD_MASK  # it leads nowhere: EIO
+            handle = FD_MASK  # this handle leads nowhere: EIO
             opened = await self._device.open(handle, flags)
         else:
             if owner is None or not is_own:
@@ -415,7 +415,7 @@ class Arrivals:
         return {"ready": is_ready, "given_up": move in self._lost}
 
     async def _answer_end(self, call: Call) -> Message:
-        """Let it go on, or not."""
+        """Apply the source's verdict: the process runs here, or is killed."""
         await self._ready.wait()
         if arrival := self._all.get(wire.get_text(call.body, "move")):
             await self._hear_word(arrival, goes_on=wire.get_flag(call.body, "goes_on"))

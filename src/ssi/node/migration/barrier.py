@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The socket on which CRIU's plugin waits for our word (native/criu/plugin.c).
+"""The socket on which CRIU's plugin waits for ssid's answers (native/criu/plugin.c).
 
-It asks again what a daemon before this one has not answered, so each question may come twice.
+The plugin repeats a question that the previous ssid has not answered, so each question may come
+twice.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _ANSWER = struct.Struct("=III")
 
 
 class Question(enum.IntEnum):
-    """What the plugin asks."""
+    """A question of the plugin."""
 
     DUMPED = 1
     FILE = 2
@@ -50,7 +51,7 @@ class Question(enum.IntEnum):
 
 
 class Verdict(enum.IntEnum):
-    """What it is told."""
+    """An instruction of ssid to the plugin."""
 
     GO_ON = 1
     KILL = 2
@@ -62,14 +63,14 @@ class Verdict(enum.IntEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Answer:
-    """To one question."""
+    """The answer to one question."""
 
     verdict: Verdict
     fd: int = -1
-    """A descriptor of ours; it is closed when it has been sent."""
+    """A descriptor of ssid's, which the barrier closes after sending."""
     argv: Sequence[str] = ()
     variables: Mapping[str, str] = dataclasses.field(default_factory=dict)
-    """Of a program that it becomes: arguments and environment."""
+    """Arguments and environment of the program that the process is to execute."""
 
     def pack(self) -> bytes:
         words = [*self.argv, *(f"{name}={value}" for name, value in self.variables.items())]
@@ -78,15 +79,15 @@ class Answer:
 
 
 def make_criu(program: Program, folder: Path) -> Answer:
-    """Return what has a process become CRIU, with the folder of the images (homecoming.c)."""
+    """Return the answer that turns a process into CRIU, with the images' folder (homecoming.c)."""
     images = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     return Answer(Verdict.GO_ON, images, program.argv, program.environment)
 
 
 def make_ghost(node: int, kept: Collection[int], pending: Collection[int] = ()) -> Answer:
-    """Return what has a process become the ghost of one on `node`.
+    """Return the answer that turns a process into the ghost of a body on `node`.
 
-    With these of its descriptors, and without the signals that its body has by now.
+    The ghost keeps the `kept` descriptors, and drops the `pending` signals, which the body has now.
     """
     lists = ";".join(",".join(map(str, numbers)) for numbers in (sorted(kept), pending))
     argv = [Path(PROGRAM).name, str(node), "its-command"]
@@ -94,13 +95,13 @@ def make_ghost(node: int, kept: Collection[int], pending: Collection[int] = ()) 
 
 
 Asked = Callable[[Question, int, int], Awaitable[Answer]]
-"""Answers a question about one move: given its number, and the PID of who asks."""
+"""Answers a question about one move, given the question's number and the caller's PID."""
 
 _UNKNOWN = {
     Question.DUMPED: Verdict.GO_ON, Question.HELD: Verdict.GO_ON, Question.DONE: Verdict.GO_ON,
     Question.BEGIN: Verdict.KILL, Question.READY: Verdict.KILL,
 }  # fmt: skip
-"""Of a move that nobody knows: the process stays where it was, and all else is refused."""
+"""Verdicts for an unknown move: the process stays on the source. Other questions are refused."""
 
 
 def parse_request(data: bytes) -> tuple[Question, int, str]:
@@ -115,12 +116,12 @@ def parse_request(data: bytes) -> tuple[Question, int, str]:
 
 
 class Barrier:
-    """Has each question answered by who knows of the move."""
+    """Passes each question to the handler of its move."""
 
     def __init__(self, path: Path = SOCKET) -> None:
         self._path = path
         self.moves: dict[str, Asked] = {}
-        """Who answers, for each move of which this node knows."""
+        """The handler of each move that this node knows."""
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -149,7 +150,7 @@ class Barrier:
             except (ProtocolError, OSError) as error:
                 logger.warning("a move's plugin: %s", error)
             except Exception:
-                # It asks again, or its move has ended.
+                # The plugin asks again, or its move has ended.
                 logger.exception("a move's plugin")
 
     async def _send(self, connection: socket.socket, answer: Answer) -> None:

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The files that a process has open, mapped or runs from, told apart by more than their names.
 
-A process that was saved gets them back by their names, from CRIU, which is root: whoever owns a
-folder could have put another file there meanwhile. So they are compared when it is restored and
-held. A file's handle (name_to_handle_at) is never another's, also when its inode is used again.
+CRIU, which runs as root, reopens the files of a saved process by name, and the owner of a folder
+could have put another file there meanwhile. So ssid compares the files when the process is restored
+and held. A file's handle (name_to_handle_at) is unique, even when the inode is reused.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class _Handle(ctypes.Structure):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class File:
-    """A file that has a name, as a process has it."""
+    """A named file that a process uses."""
 
     path: str
     identity: str
@@ -48,11 +48,11 @@ class File:
     size: Natural
     changed_ns: Natural
     writable: bool = False
-    """It has been opened for writing."""
+    """The process has opened the file for writing."""
 
 
 def identify(path: str, *, follow: bool = True) -> str:
-    """Return what no other file has; raises OSError. `follow`: of where a link leads."""
+    """Return the unique identity of a file; raises OSError. `follow`: of a link's target."""
     handle, mount = _Handle(size=_MOST_BYTES), ctypes.c_int()
     libc = ctypes.CDLL(None, use_errno=True)
     failed = libc.name_to_handle_at(
@@ -68,7 +68,7 @@ def identify(path: str, *, follow: bool = True) -> str:
 
 
 def _read_file(pid: int, name: str, *, writable: bool = False) -> File | None:
-    """Return the file that a link of a process leads to; None for what is not found by a name."""
+    """Return the file that a link of a process leads to; None for a file without a name."""
     link = f"/proc/{pid}/{name}"
     status = Path(link).stat()
     path = os.readlink(link).removeprefix(str(SYSROOT))
@@ -95,17 +95,17 @@ Mapping_ = tuple[int, int, File | None]
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Belongings:
-    """All of one process."""
+    """All files of one process."""
 
     program: File
     folder: File
     descriptors: Mapping[int, File | None]
     mappings: Collection[Mapping_]
-    """First address, end, and what is mapped there."""
+    """First address, end and file of each mapping."""
 
     @classmethod
     def read(cls, pid: int) -> Belongings:
-        """Return those of a process that does not run meanwhile; raises OSError, CannotMove."""
+        """Return the files of a process that is held; raises OSError, CannotMove."""
         program, folder = _read_file(pid, "exe"), _read_file(pid, "cwd")
         if program is None or folder is None:
             what = "program" if program is None else "working directory"
@@ -113,7 +113,7 @@ class Belongings:
         return cls(program, folder, dict(_read_descriptors(pid)), list(_read_mappings(pid)))
 
     def dump(self) -> Message:
-        """Return it as a message; each file once."""
+        """Return the belongings as a message that lists each file once."""
         files: dict[File, int] = {}
 
         def number(file: File | None) -> int:
@@ -153,7 +153,7 @@ class Belongings:
                 yield file
 
     def check_restored(self, now: Belongings, others: Collection[int]) -> None:
-        """Raise CannotMove unless what was restored has the files of what was saved.
+        """Raise CannotMove unless the restored process has the files of the saved process.
 
         `others` are descriptors that are to lead elsewhere now.
         """
@@ -193,7 +193,7 @@ def _read_mappings(pid: int) -> Iterator[Mapping_]:
 def find_sizes(belongings: Belongings) -> dict[str, int]:
     """Return how long each file is that may have become longer since; raises CannotMove.
 
-    What was open for writing may have grown; all else must be what it was.
+    A file that was open for writing may have grown; all other files must be unchanged.
     """
     sizes: dict[str, int] = {}
     for file in belongings.list_named():

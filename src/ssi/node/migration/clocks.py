@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The clocks of a process that moves: they go on, whatever those of its nodes show.
+"""The clocks of a moving process, which run on independently of the nodes' clocks.
 
-CRIU restores a process in a time namespace of its own, and notes the clocks of the dumping node:
-they are not those of a process that has come from elsewhere itself.
+CRIU restores a process in a time namespace of its own, and notes the clocks of the dumping node. A
+process that has moved before has other clocks than that node.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ SECOND = 10**9
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Clocks:
-    """What its clocks show at one moment, in nanoseconds."""
+    """The readings of a process's clocks at one moment, in nanoseconds."""
 
     monotonic: Natural
     boot: Natural
     real: Natural
-    """That of the cluster."""
+    """The real time of the cluster."""
 
     def now(self) -> Clocks:
-        """Return what they have come to."""
+        """Return the readings, advanced to the present."""
         real = time.time_ns()
         passed = max(0, real - self.real)
         return Clocks(self.monotonic + passed, self.boot + passed, real)

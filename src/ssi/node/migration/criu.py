@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""CRIU, as it is called here."""
+"""The command lines and environment with which ssid runs CRIU."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ PROGRAM = "/usr/sbin/criu"
 FOLDER = "/usr/lib/ssi/criu"
 PRELOADED = "/usr/lib/ssi/criu.preload.so"
 WITHOUT = "/usr/lib/ssi/criu.without"
-"""Stands for libraries that are for what is not done here (TLS, locks of the network): loading
-CRIU takes a third of the time without them."""
+"""Replaces the libraries of unused features (TLS, network locks): CRIU loads in a third of the time
+without these libraries."""
 ENTER = "/run/ssi/enter"
-"""What runs a program in another mount namespace: a copy in memory of the root's. It is no wait for
-the root, and starts in a third of nsenter's time."""
+"""The tool that runs a program in another mount namespace, copied from the root into memory. The
+copy never waits for the root, and starts in a third of nsenter's time."""
 VARIABLE, PLACE, LINE, PAGES = "SSI_MOVE", "SSI_PLACE", "SSI_LINE", "SSI_PAGES"
 FOLLOWING = "following"
 """Beside the images: pages of which CRIU knows nothing, addresses and numbers of pages in pairs
@@ -42,16 +42,16 @@ class Way(enum.IntEnum):
 
     BY_CRIU = 0
     AT_ONCE = 1
-    """That of large mappings straight from there, behind what CRIU sends."""
+    """Large mappings go straight from the process's memory, after the pages that CRIU sends."""
     LATER = 2
-    """When it is asked for."""
+    """Pages go when the pager requests them."""
 
 
 KNOWN = Path("/run/ssi/public/criu.kdat")
-"""What CRIU has found out about this kernel: it would take a tenth of a second each time."""
+"""CRIU's cached findings about this kernel: probing would take a tenth of a second each time."""
 
 WHOLE = Path("/run/ssi/criu.whole")
-"""Is there if it cannot be loaded without the libraries that WITHOUT stands for."""
+"""This file exists if CRIU does not load without the libraries that WITHOUT replaces."""
 
 _TOP, _TOP_OF_UML = 0x7FFFFFFFF000, 0x7F8000000000
 """Where a process's addresses end: CRIU knows one answer for all kernels of this machine."""
@@ -65,10 +65,11 @@ COMMON = (
 )  # fmt: skip
 
 OWN_FILES = "/run/ssi/proc/self/fd"
-"""In the kernel's own procfs: to that of the cluster who has come home is foreign for a second."""
+"""In the kernel's own procfs: the cluster's /proc treats a process that has come home as foreign
+for a second."""
 
 IMAGES = 3
-"""The descriptor by which CRIU has the folder with the images: it is not in its name space."""
+"""CRIU's descriptor of the images' folder, which is outside CRIU's mount namespace."""
 
 
 class CannotMove(SsiError):
@@ -78,7 +79,7 @@ class CannotMove(SsiError):
     exit_status = 1
 
     def __init__(self, message: str, *, hint: str | None = None, number: int = errno.EIO) -> None:
-        """`number` is the errno of it, for who writes to /proc/PID/goto."""
+        """`number` is the errno that a writer of /proc/PID/goto receives."""
         super().__init__(message, hint=hint)
         self.number = number
 
@@ -95,7 +96,7 @@ def environment(move: str) -> dict[str, str]:
 async def learn_kernel() -> None:
     """Have CRIU find out about this kernel, once for each CRIU that is installed.
 
-    Raises CannotMove if the root has none.
+    Raises CannotMove if the root has no CRIU.
     """
     try:
         # By a thread: the root may stand still.
@@ -111,7 +112,7 @@ async def learn_kernel() -> None:
     entered = Path(f"{ENTER}.{secrets.token_hex(4)}")
     await asyncio.to_thread(shutil.copy, _ROOTS_ENTER, entered)
     entered.rename(ENTER)
-    # In a mount namespace in which it finds /run as it wants it, and the kernel's own /proc.
+    # CRIU runs in a mount namespace with a suitable /run and the kernel's own /proc.
     script = (
         "mount -t tmpfs none /run && mount -t proc none /proc && "
         f"{PROGRAM} check >&2; cat /run/criu.kdat"
@@ -132,7 +133,7 @@ async def learn_kernel() -> None:
         stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.DEVNULL,
     )  # fmt: skip
     if await short.wait():
-        # It was built to look for all that it might call before it begins.
+        # This CRIU was built to resolve all symbols at its start.
         WHOLE.touch()
     replace_file(KNOWN, known)
 
@@ -140,8 +141,8 @@ async def learn_kernel() -> None:
 def dump(move: str, pid: int, folder: Path, way: Way) -> int:
     """Start a dump of `pid` into `folder`; return CRIU's PID, which is to be reaped.
 
-    Once it is loaded the plugin asks for the connection for its memory. What comes of it the plugin
-    tells, too.
+    When CRIU is loaded, the plugin requests the connection for the memory. The plugin also reports
+    the result of the dump.
     """
     option = "--lazy-pages" if way == Way.LATER else "--page-server"
     fds = [
@@ -154,7 +155,7 @@ def dump(move: str, pid: int, folder: Path, way: Way) -> int:
         fds.append(os.open(folder / FOLLOWING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         variables[PAGES] = f"{line},{fds[-1]},{pid},{int(way == Way.LATER)}"
     try:
-        # Not below the filter: the kernel shows a filter only to who has none.
+        # Not below the filter: the kernel shows a filter only to a process without a filter.
         return start_process(
             [
                 ENTER, f"/proc/{pid}/ns/mnt", PROGRAM, "dump", "--tree", str(pid),
@@ -169,9 +170,9 @@ def dump(move: str, pid: int, folder: Path, way: Way) -> int:
 
 
 def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
-    """Return what becomes process `pid`, if it is given the images' folder.
+    """Return the program that becomes process `pid`, given the images' folder.
 
-    A pager brings its memory later, or that is among the images.
+    With `lazy` a pager fetches the memory later; otherwise the memory is in the images.
     """
     argv = [
         PROGRAM, "restore", "--images-dir", f"{OWN_FILES}/{IMAGES}", "--restore-detached",
@@ -182,7 +183,7 @@ def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
 
 @contextlib.contextmanager
 def opened(folder: Path) -> Iterator[tuple[list[int], list[int]]]:
-    """Yield descriptors for what becomes a process of these images, and their numbers there."""
+    """Yield the descriptors for the CRIU that restores these images, and their numbers in CRIU."""
     images = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
     try:
@@ -192,7 +193,7 @@ def opened(folder: Path) -> Iterator[tuple[list[int], list[int]]]:
 
 
 def read_errors(folder: Path) -> str:
-    """Return what CRIU says went wrong, in a line."""
+    """Return the errors of CRIU's log in one line."""
     try:
         text = (folder / "log").read_text(errors="replace")
     except OSError:

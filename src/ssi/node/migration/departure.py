@@ -23,36 +23,36 @@ from ssi.node.process.ghost import Kind
 from ssi.node.smallfiles import read_text, write_bytes
 
 RECORD, DECIDED = "record", "decided"
-"""Beside the images: what the next daemon must know, from when the target is asked; that it
-leaves."""
+"""Files beside the images. RECORD has the state for the next ssid, from when the target is asked.
+DECIDED says that the process leaves."""
 
 
 class Stage(enum.IntEnum):
-    """What has become of one."""
+    """The progress of a departure."""
 
     MOVES = enum.auto()
     GOES_ON = enum.auto()
-    """Its new node is told to let it."""
+    """The source tells the target to let the process run."""
     RUNS = enum.auto()
-    """That node says that it does."""
+    """The target reports that the process runs."""
     STAYED = enum.auto()
-    """All is over: it is where it was."""
+    """The move is over: the process is still on the source."""
     LEFT = enum.auto()
-    """All is over: it is elsewhere."""
+    """The move is over: the process has left."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Plan:
-    """What becomes of a process here when it leaves."""
+    """The ghost and the descriptors that a leaving process leaves on this node."""
 
     kind: Kind | str = ""
-    """Of the ghost that it becomes; nothing: it ends."""
+    """The kind of ghost that the process becomes; empty: the process ends here."""
     kept: Sequence[int] = ()
-    """Descriptors that stay with that."""
+    """The descriptors that stay with that ghost."""
     halves: Sequence[int] = ()
-    """Those of them that are sockets."""
+    """The kept descriptors that are sockets."""
     owners: Sequence[tuple[int, str]] = ()
-    """Node and id of the remnants from which it has descriptors."""
+    """Node and id of the remnants whose descriptors the process uses."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -62,14 +62,14 @@ class Departure(Course):
     dump: Dump
     target: int
     body: Body | None
-    """What it is to this node; None for one that is at home."""
+    """The process as a body of this node; None for a process at home."""
     keeper: str = dataclasses.field(default_factory=lambda: secrets.token_hex(8))
-    """What it becomes here is called so, if it is not killed."""
+    """The id of the ghost that the process becomes here, unless the process is killed."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.MOVES, kw_only=True)
     resumed: bool = False
-    """A daemon before this one has begun it."""
+    """An earlier ssid began this departure."""
     takes_place: bool = False
-    """A placeholder is given up for it there: if it is not restored, its parent sees its end."""
+    """The target gives up a placeholder: if the restore fails, the parent sees the process end."""
     children: Sequence[Child] = ()
     plan: Plan = Plan()
 
@@ -91,16 +91,16 @@ class Departure(Course):
 
     @property
     def goes_home(self) -> bool:
-        """Whether its ghost is on the node to which it goes."""
+        """Whether the ghost of the process is on the target."""
         return self.body is not None and self.body.home == self.target
 
     @property
     def goes_on(self) -> bool:
-        """Whether it does, on its new node."""
+        """Whether the process goes on at the target."""
         return self.stage in {Stage.GOES_ON, Stage.RUNS, Stage.LEFT}
 
     def follow_plan(self) -> None:
-        """Have CRIU do with it what is planned: it leaves."""
+        """Tell CRIU to carry out the plan: the process leaves."""
         if self.plan.kind:
             pending = rewrite.list_pending(self.folder)
             self.dump.decide(make_ghost(self.target, self.plan.kept, pending))
@@ -108,7 +108,7 @@ class Departure(Course):
             self.dump.decide(Answer(Verdict.KILL))
 
     def save(self) -> None:
-        """Have the next daemon know it: the target is about to be asked."""
+        """Record the departure for the next ssid: the target is about to be asked."""
         saved = {
             "pid": self.pid, "begun": self.dump.begun, "target": self.target,
             "criu": self.dump.holder, "keeper": self.keeper, "takes_place": self.takes_place,
@@ -118,7 +118,7 @@ class Departure(Course):
 
     @classmethod
     def find(cls, folder: Path, bodies: Bodies) -> Departure | None:
-        """Return what a daemon before this one has saved."""
+        """Return the departure that an earlier ssid has saved."""
         try:
             saved = json.loads(read_text(folder / RECORD))
         except (OSError, ValueError):

@@ -68,12 +68,12 @@ class Departures:
         self._dumps = dumps
         self._ics = ics
         self._wanted: set[int] = set()
-        """Processes of which somebody waits for the move."""
+        """Processes for whose move a caller waits."""
         self._ready = asyncio.Event()
-        """Those that a daemon before this one has begun are known."""
+        """Set when the departures of the previous ssid are known."""
         self._all: dict[str, Departure] = {}
         self._asked: dict[str, asyncio.Task[Message]] = {}
-        """Moves that were asked for: who asks again has not had the answer."""
+        """Requested moves: a caller that repeats a request has missed the answer."""
         self._pass_on = foreign.pass_on(self._answer_move)
         self._tasks = Tasks()
         ics.serve("depart-end", self._answer_depart_end)
@@ -82,32 +82,32 @@ class Departures:
 
     @property
     def moves(self) -> set[str]:
-        """Those that are under way."""
+        """The moves that are under way."""
         return set(self._all)
 
     def is_leaving(self, pid: int) -> bool:
         """Tell whether a move of a process of this node is under way."""
         return pid in self._wanted
 
-    # -- who wants a move ------------------------------------------------------------------------
+    # -- requests for a move ---------------------------------------------------------------------
 
     async def move(self, pid: int, target: int, caller: Caller, *, whole: bool = False) -> None:
-        """Move a process of any node to `target`; raises SsiError with the reason if it stays.
+        """Move a process of any node to `target`; raises SsiError with the reason for a failure.
 
-        `whole` has it wait there for all its memory, however much that is.
+        With `whole` the process waits on the target for all its memory, however large.
         """
         once = secrets.token_hex(8)
         words = {"pid": pid, "target": target, "caller": caller, "once": once, "whole": whole}
         answer: Message = {}
         for _ in range(TRIES):
             answer = await self._foreign.ask_where(pid, "move", words)
-            # It may have left where it was sought, and the daemon there died before it said so.
+            # The process may have left the asked node, whose ssid died before answering.
             if answer["error"] != errno.ESRCH or await self._foreign.find(pid) is None:
                 break
         raise_refusal(pid, answer)
 
     async def _answer_once(self, call: Call) -> Message:
-        """Move it once, whatever becomes of the connection to the asker."""
+        """Move the process only once, even if the connection to the caller breaks."""
         once = wire.get_text(call.body, "once")
         if once not in self._asked:
             self._asked[once] = asyncio.ensure_future(self._pass_on(call))
@@ -121,14 +121,14 @@ class Departures:
         caller = wire.get(call.body, "caller", Caller)
         try:
             await self._ready.wait()
-            # One that is still held here would look like a process that was born here.
+            # An arriving process that is still held would look like a process born here.
             await self._bodies.wait_arrived(pid)
             check_right(pid, caller)
             await self._move_alone(pid, target, whole=wire.get_flag(call.body, "whole"))
         except (ProcessLookupError, FileNotFoundError) as error:
             if is_ending(pid):
                 return {"error": errno.ESRCH}
-            # Something else was gone, and nobody may be told that this process is.
+            # Another object was gone: the answer must not say that the process is gone.
             logger.exception("process %d stays", pid)
             return {"error": errno.EAGAIN, "reason": f"it could not be looked at: {error!r}"}
         except SsiError as error:
@@ -140,13 +140,13 @@ class Departures:
         return {"error": 0}
 
     async def _move_alone(self, pid: int, target: int, *, whole: bool) -> None:
-        """Move a process unless another move of it is under way."""
+        """Move a process unless the process is moving already."""
         if pid in self._wanted:
             raise CannotMove("it is being moved already", number=errno.EALREADY)
         self._wanted.add(pid)
         try:
             for before in [one for one in self._all.values() if one.pid == pid]:
-                # It has come back since, or a daemon before this one has begun that.
+                # The process has come back since that move, or an earlier ssid began that move.
                 await before.wait(Stage.STAYED)
                 if before.resumed and before.goes_on and before.target == target:
                     return
@@ -156,29 +156,29 @@ class Departures:
             self._wanted.discard(pid)
 
     async def _move(self, pid: int, target: int, *, whole: bool) -> None:
-        """Return when it goes on there; raises CannotMove, ProcessLookupError if it stays."""
+        """Return when the process runs on the target; raises CannotMove, ProcessLookupError."""
         departure = await self._begin(pid, target, whole=whole)
         moving = self._tasks.spawn(self._carry(departure))
         await wait_first([asyncio.shield(moving), departure.wait(Stage.RUNS)])
         if departure.goes_on and not moving.done():
-            # What else is to be done nobody has to wait for.
+            # The caller need not wait for the remaining steps.
             return
         try:
             await moving
         except CannotMove as error:
             if departure.dump.fate != Fate.GONE:
                 raise
-            # What CRIU says of one that has ended meanwhile helps nobody.
+            # CRIU's errors about a process that has ended meanwhile are useless.
             raise ProcessLookupError(pid) from error
 
-    # -- until it is held ------------------------------------------------------------------------
+    # -- until the process is held ---------------------------------------------------------------
 
     async def _begin(self, pid: int, target: int, *, whole: bool) -> Departure:
-        """Have CRIU be loaded for it, unless something keeps the process; raises CannotMove."""
+        """Load CRIU for the process, unless an obstacle prevents the move; raises CannotMove."""
         if not self._asking.is_alive(target):
             raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
         if threads.has_lost_first(pid):
-            # To the rest of this it would look like a process that has ended.
+            # The later steps would take such a process for ended.
             raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
         await self._dumps.make_ready(pid)
         dump = self._dumps.load(pid, pagers.choose_way(pid, whole=whole))
@@ -192,10 +192,10 @@ class Departures:
         departure.reach(Stage.LEFT if departure.goes_on else Stage.STAYED)
 
     async def _carry(self, departure: Departure) -> None:
-        """Move it; raises SsiError, ProcessLookupError if it stays."""
+        """Move the process; raises SsiError, ProcessLookupError if the process stays."""
         pid, target = departure.pid, departure.target
         logger.info("move %s: process %d to node%d", departure.move, pid, target)
-        # Meanwhile the other node makes ready for it, and CRIU is loaded.
+        # Meanwhile the target prepares for the process, and CRIU loads.
         looking = asyncio.ensure_future(self._look(departure))
         looking.add_done_callback(lambda task: task.cancelled() or task.exception())
         try:
@@ -204,7 +204,7 @@ class Departures:
                 await self._carry_out(departure, stream, connection)
             logger.info("move %s: seconds: %s", departure.move, departure.dump.tell_times())
         except SsiError:
-            # What keeps it says more than a node that cannot be reached.
+            # An obstacle tells the user more than an unreachable node does.
             await looking
             raise
         finally:
@@ -216,21 +216,21 @@ class Departures:
             await self._places.tell_move(pid)
 
     async def _look(self, departure: Departure) -> None:
-        """Look for what keeps the process; raises CannotMove, ProcessLookupError."""
+        """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
         looks = 1
         while found := await self._obstacles.find(departure.pid):
             if looks == LOOKS or not await _have_executed(departure.pid):
                 raise CannotMove("; ".join(found), number=errno.EBUSY)
             looks += 1
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
-            # What becomes of the ghost begins as root's program.
+            # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("it may get no new privileges, and so cannot come home")
         if departure.body is None and (lost := find_lost(departure.pid)):
             raise CannotMove(f"it has dropped {lost}, and so could not come home")
 
     @contextlib.asynccontextmanager
     async def _reach(self, departure: Departure) -> AsyncIterator[tuple[Stream, socket.socket]]:
-        """Have its new node expect it: give a call to say the rest, and a connection for bytes."""
+        """Announce the process to the target; yield the ICS call and a connection for bytes."""
         words = {
             "move": departure.move, "pid": departure.pid, "way": departure.dump.way,
             "pages": pagers.count_pages(departure.pid), "own": pagers.count_own(departure.pid),
@@ -251,7 +251,7 @@ class Departures:
     async def _carry_out(
         self, departure: Departure, stream: Stream, connection: socket.socket
     ) -> None:
-        """Have it dumped, and restored on its new node; raises CannotMove."""
+        """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
         if waiting := await self._connections.close(departure.move, departure.pid):
             raise CannotMove(f"it has not accepted {waiting} connections", number=errno.EAGAIN)
@@ -268,26 +268,26 @@ class Departures:
         finally:
             dump.decide(STAYS)
             if dump.way == Way.LATER or not is_dumped:
-                # It may wait for who takes its pages, as may who has those that follow.
+                # CRIU may be waiting for the receiver of the pages, and so may the page server.
                 with contextlib.suppress(OSError):
                     connection.shutdown(socket.SHUT_RDWR)
             await dump.holder.wait_end()
 
     def _hold_connections(self, departure: Departure) -> None:
-        """Keep what comes to it by TCP from now on: it stands still."""
+        """Keep the TCP packets for the process from now on: the process is frozen."""
         try:
             self._connections.hold(departure.move, departure.pid)
         except OSError as error:
             raise CannotMove(f"its connections: {error}", number=errno.EAGAIN) from error
 
-    # -- those that a daemon before this one has begun -------------------------------------------
+    # -- departures that an earlier ssid began ---------------------------------------------------
 
     async def settle(self) -> None:
-        """Wait until all that was begun is done."""
+        """Wait until all pending tasks are done."""
         await self._tasks.wait()
 
     async def take_over(self) -> None:
-        """Finish what the daemon before this one has begun; what is not ready there stays here."""
+        """Finish the previous ssid's departures; a process not ready on its target stays here."""
         FOLDER.mkdir(mode=0o700, exist_ok=True)
         for folder in FOLDER.iterdir():
             if departure := Departure.find(folder, self._bodies):
@@ -307,7 +307,7 @@ class Departures:
                     raise CannotMove("it was not ready yet")
                 is_held = departure.plan.kind and not departure.dump.holder.ended.is_set()
                 if not departure.body and not is_held:
-                    # It was let go while there was no daemon.
+                    # CRIU released the process while no ssid ran.
                     raise HolderKilled
                 await self._handover.decide(departure)
             await self._handover.commit(departure)
@@ -319,10 +319,10 @@ class Departures:
             self._dumps.forget(departure.dump)
             self._end(departure)
 
-    # -- what its new node says ------------------------------------------------------------------
+    # -- calls from the target -------------------------------------------------------------------
 
     async def _answer_depart_end(self, call: Call) -> Message:
-        """Tell whether a process goes on where it has come to, once that is known."""
+        """Tell whether a process goes on at the target, once the departure is over."""
         await self._ready.wait()
         departure = self._all.get(wire.get_text(call.body, "move"))
         if departure:
@@ -330,7 +330,7 @@ class Departures:
         return {"goes_on": bool(departure and departure.goes_on)}
 
     async def _hear_runs(self, call: Call) -> Message:
-        """Take note that a process goes on where it has come to."""
+        """Note that a process runs on the target."""
         departure = self._all.get(wire.get_text(call.body, "move"))
         if departure and departure.goes_on:
             await self._places.tell_move(departure.pid)
@@ -339,7 +339,7 @@ class Departures:
 
 
 async def _remove(folder: Path) -> None:
-    """Remove images that CRIU may still be writing: it hears in the end that nobody wants them."""
+    """Remove images that CRIU may still be writing; CRIU learns later that the move is off."""
 
     def is_removed() -> bool:
         shutil.rmtree(folder, ignore_errors=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes that CRIU writes down, and holds until it is told what becomes of them."""
+"""Processes that CRIU dumps, and holds until ssid gives a verdict."""
 
 from __future__ import annotations
 
@@ -34,29 +34,29 @@ from ssi.node.waiting import wait_until
 
 FOLDER = Path("/run/ssi/departures")
 DONE = "done"
-"""Among the images, from when CRIU has done what it was told."""
+"""A file among the images: CRIU has carried out the verdict."""
 
 TRACED_S = 5.0
 
 STAYS = Answer(Verdict.GO_ON)
-"""What CRIU is told of one that goes on here."""
+"""The answer to CRIU for a process that goes on here."""
 
 
 class Stage(enum.IntEnum):
     RUNS = enum.auto()
     """CRIU is loaded, and waits for a connection for the images."""
     BEGUN = enum.auto()
-    """There is one."""
+    """The connection exists."""
     DUMPED = enum.auto()
-    """All is written, and the process held."""
+    """The images are written, and the process is held."""
     HOLDS = enum.auto()
     """CRIU is to see to it that the process ends, should CRIU be killed."""
     HELD = enum.auto()
-    """It will."""
+    """CRIU has confirmed that the process ends with CRIU."""
     DECIDED = enum.auto()
-    """CRIU is told what to do with it."""
+    """ssid gives CRIU the verdict on the process."""
     DONE = enum.auto()
-    """CRIU has done that, or could not."""
+    """CRIU has carried out the verdict, or has failed to."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -65,34 +65,34 @@ class Dump(Course):
     begun: int
     """When the process began."""
     folder: Path
-    """Where its images are."""
+    """The folder of the images."""
     holder: Holder
     """CRIU, from its start."""
     way: Way = Way.BY_CRIU
-    """How its memory goes."""
+    """How the memory of the process travels."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.RUNS, kw_only=True)
     line: socket.socket | None = None
-    """The connection for its images."""
+    """The connection for the images."""
     prepare: Callable[[], None] | None = None
-    """Is called when it stands still, before anything is written; raises CannotMove."""
+    """Called when the process is frozen, before CRIU writes anything; raises CannotMove."""
     refusal: CannotMove | None = None
     answer: Answer = STAYS
-    """What CRIU is told to do with it."""
+    """The verdict on the process, for CRIU."""
     failure: int = 0
-    """The errno of what CRIU could not do last."""
+    """The errno of CRIU's last failure."""
 
     @property
     def fate(self) -> Fate:
-        """What has become of the process, once nobody holds it."""
+        """The fate of the process, once CRIU has let go."""
         return find_fate(self.pid, self.begun)
 
     def begin(self, connection: socket.socket) -> None:
-        """Have CRIU begin, and send its memory by a connection."""
+        """Let CRIU begin the dump and send the memory through `connection`."""
         self.line = connection
         self.reach(Stage.BEGUN)
 
     async def wait_dumped(self, refused: asyncio.Future[Any] | None = None) -> None:
-        """Wait until all is written; raises CannotMove, or what says that nobody wants it."""
+        """Wait until the images are written; raises CannotMove, or the error of `refused`."""
         events: list[Awaitable[object]] = [self.holder.ended.wait(), self.wait(Stage.DUMPED)]
         if refused:
             events.append(asyncio.shield(refused))
@@ -102,21 +102,21 @@ class Dump(Course):
         if not progress:
             raise CannotMove("CRIU makes no progress")
         if self.stage < Stage.DUMPED:
-            # As it begins it has a child that sleeps for ever, should CRIU be killed just then.
+            # A starting CRIU has a child that sleeps for ever if CRIU is killed just then.
             await asyncio.to_thread(end_takers, self.folder.name)
             raise self.refusal or CannotMove(criu.read_errors(self.folder))
         if self.failure:
             raise CannotMove(f"its memory cannot be sent: {os.strerror(self.failure)}")
 
     async def hold(self) -> None:
-        """Have it end if CRIU is killed from now on; raises CannotMove."""
+        """Make the process end if CRIU is killed from now on; raises CannotMove."""
         self.reach(Stage.HOLDS)
         await wait_first([self.wait(Stage.HELD), self.holder.ended.wait()])
         if self.stage < Stage.HELD and self.fate != Fate.GONE:
             raise HolderKilled
 
     def decide(self, answer: Answer) -> None:
-        """Have CRIU do that with it, unless it has been told something."""
+        """Give CRIU this verdict, unless CRIU has a verdict already."""
         if self.stage < Stage.DECIDED:
             self.answer = answer
             self.reach(Stage.DECIDED)
@@ -124,7 +124,7 @@ class Dump(Course):
     async def hear(self, question: Question, number: int) -> Answer:
         if question == Question.BEGIN:
             await self.wait(Stage.BEGUN)
-            # It may have been decided that it stays before there was a connection.
+            # ssid may have decided that the process stays before there was a connection.
             if self.line is None:
                 return Answer(Verdict.KILL)
             return Answer(Verdict.GO_ON, os.dup(self.line.fileno()))
@@ -162,9 +162,9 @@ class Dumps:
         self._pagers = pagers
 
     async def make_ready(self, pid: int) -> None:
-        """Wait until a process is whole, and nobody else's; raises CannotMove."""
+        """Wait until a process has all its memory and no tracer; raises CannotMove."""
         await self._pagers.wait(pid)
-        # What a daemon before this one has begun may just be given up.
+        # The CRIU of an earlier ssid may just be giving up its dump.
         await wait_until(lambda: not find_tracer(pid), within_s=TRACED_S)
         await criu.learn_kernel()
 
@@ -182,11 +182,11 @@ class Dumps:
         return dump
 
     def has(self, folder: Path) -> bool:
-        """Tell whether a folder is of one that this daemon knows."""
+        """Tell whether a folder belongs to a dump that this ssid knows."""
         return folder.name in self._barrier.moves
 
     def add(self, dump: Dump) -> None:
-        """Answer CRIU's plugin about one."""
+        """Answer the questions of CRIU's plugin about a dump."""
 
         async def hear(question: Question, number: int, _: int) -> Answer:
             if question == Question.DUMPED and number > 0 and dump.stage < Stage.DUMPED:
@@ -203,12 +203,12 @@ class Dumps:
         self.forget(dump)
 
     def forget(self, dump: Dump) -> None:
-        """Have nothing left of it, whether CRIU has ended or not."""
+        """Remove a dump and its images, whether CRIU has ended or not."""
         dump.decide(STAYS)
         del self._barrier.moves[dump.folder.name]
         shutil.rmtree(dump.folder, ignore_errors=True)
 
 
 def find_tracer(pid: int) -> int:
-    """Return who traces a process, 0 if nobody does; raises ProcessLookupError."""
+    """Return the PID of a process's tracer, 0 for none; raises ProcessLookupError."""
     return int(read_status(pid)["TracerPid"][0])

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What becomes of the descriptors of a process that leaves.
+"""The descriptors of a process that leaves.
 
-Some stay, with what the process leaves: its ghost at home, a remnant on another node. It uses them
-from where it comes to.
+Some descriptors stay on the source: with the ghost at home, with a remnant on another node. The
+process uses these descriptors from the target.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from ssi.node.relay.relays import Relays
 from ssi.node.relay.saved import Saved, pass_descriptors, path_of
 
 STAYS = frozenset({FileType.TTY, FileType.FIFO, FileType.EXTERNAL})
-"""Files of these types stay where the process was started, with the ghost; and so does a pipe which
-others have open as well, or a socket whose other end is another's. A file whose position it shares
-with others is opened on the root, with that position."""
+"""Files of these types stay with the ghost, where the process was started. So does a pipe that
+other processes have open too, and a socket whose other end another process has. The target opens a
+file with a shared position on the root, with that position."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -45,17 +45,17 @@ class Sorted:
     """The descriptors of a process that leaves."""
 
     kept: list[int] = dataclasses.field(default_factory=list)
-    """What it leaves with what stays here."""
+    """The descriptors that stay with the ghost or remnant here."""
     halves: list[int] = dataclasses.field(default_factory=list)
-    """Those of them that are sockets."""
+    """The kept descriptors that are sockets."""
     files: list[File] = dataclasses.field(default_factory=list)
-    """What the plugin is to open where it comes to."""
+    """The files that the plugin is to open on the target."""
     owners: dict[str, Body] = dataclasses.field(default_factory=dict)
-    """What it has from remnants on other nodes, by their ids."""
+    """The remnants on other nodes whose descriptors the process uses, by their ids."""
 
 
 class Files:
-    """Those of processes of this node."""
+    """The descriptors of this node's processes."""
 
     def __init__(self, places: Places, device: Device, relays: Relays) -> None:
         self._places = places
@@ -63,9 +63,9 @@ class Files:
         self.relays = relays
 
     async def sort(self, pid: int, body: Body | None, folder: Path, keeper: str) -> Sorted:
-        """Sort those of the process whose images are in `folder`, and have these say so.
+        """Sort the descriptors of a process, and rewrite its images in `folder` to match.
 
-        What stays here stays with `keeper`. Raises CannotMove.
+        The ghost with the id `keeper` gets the descriptors that stay. Raises CannotMove.
         """
         await asyncio.to_thread(sharing.check_held, pid)
         entries: set[int] = set()
@@ -99,7 +99,7 @@ class Files:
     async def _describe_handle(
         self, pid: int, body: Body | None, fd: int, found: Sorted
     ) -> Message:
-        """Return what a descriptor of a device leads to."""
+        """Return the fields of File that say where a descriptor of a device leads."""
         try:
             handle = await self._device.find_handle(pid, fd)
         except OSError as error:
@@ -114,7 +114,7 @@ class Files:
     async def _describe_half(
         self, pid: int, body: Body | None, fd: int, found: Sorted, path: Path
     ) -> Message:
-        """Return where the far end of a socket is, and write what goes along with it."""
+        """Return where the far end of a socket is, and write the socket's state to `path`."""
         with _open_socket(pid, fd) as near:
             inode = os.fstat(near.fileno()).st_ino
             halves = sockets.ask_unix(inode).halves
@@ -130,21 +130,21 @@ class Files:
         return owner
 
     def _find_owner(self, handle: int, body: Body | None, found: Sorted) -> Message:
-        """Return who has what a handle is of; nothing if that stays here."""
+        """Return the owner of a handle's object; nothing if the descriptor stays here."""
         try:
             owner, theirs = self._places.bodies.of(handle)
         except OSError:
-            # It leads nowhere, there as here.
+            # The handle leads nowhere, on the target as here.
             return {"fd": handle & FD_MASK, "node": 0, "ghost": ""}
         if owner.life is Life.LINK:
             found.owners[owner.id] = owner
         elif owner is not body:
-            # Of a parent's, say, of whom it has been born here.
+            # The handle belongs to another body, such as a parent that forked the process here.
             return {}
         return {"fd": theirs, "node": owner.home, "ghost": owner.id}
 
     async def list_left(self, pid: int, owner: Body) -> list[int]:
-        """Return what others here than process `pid` have open of an owner's descriptors."""
+        """Return the descriptors of `owner` that local processes other than `pid` have open."""
         found = set()
         others = set(list_people()) - self._places.hidden - {pid}
         for other, fd in await asyncio.to_thread(_list_remote, others):
@@ -157,7 +157,7 @@ class Files:
 
 
 def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
-    """Have who sends a descriptor to those sockets of what stays hear that it does not come."""
+    """Make the sending of a descriptor fail for these sockets of a ghost or remnant."""
     for fd in halves:
         with contextlib.suppress(OSError), _open_socket(pid, fd) as far:
             pass_descriptors(far.fileno(), passes=False)
@@ -174,7 +174,7 @@ def _list_remote(pids: Collection[int]) -> list[tuple[int, int]]:
 
 
 def _find_shared(pid: int, files: Mapping[int, tuple[int, int]]) -> set[int]:
-    """Return of which pipes others have an end, and of which files they share the position."""
+    """Return the descriptors of shared pipes, and of files with a shared position."""
     kinds = {
         fd: kind for fd, (_, kind) in files.items()
         if kind == FileType.PIPE or (kind == FileType.REGULAR and _has_position(pid, fd))
@@ -192,7 +192,7 @@ def _has_position(pid: int, fd: int) -> bool:
 
 
 def _find_halves(pid: int, files: Mapping[int, tuple[int, int]]) -> set[int]:
-    """Return which are sockets whose other end is another's."""
+    """Return the descriptors of sockets whose other end another process has."""
     inodes = {
         fd: Path(f"/proc/{pid}/fd/{fd}").stat().st_ino
         for fd, (_, kind) in files.items() if kind == FileType.UNIX

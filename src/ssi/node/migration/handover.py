@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A process that leaves, from when it is held here until it goes on there.
+"""A departure, from when the process is held on the source until the process runs on the target.
 
-There is one moment that counts: it is restored and held on its new node, and here is written down
-that it leaves (DECIDED). Before that it stays if anything fails, behind it it has left.
+One moment decides: the process is restored and held on the target, and the source records that the
+process leaves (DECIDED). Before that moment any failure leaves the process on the source; after
+that moment the process has left.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ logger = logging.getLogger(__name__)
 
 
 class Handover:
-    """What this node says and does then."""
+    """The source's messages and actions while the process is held."""
 
     def __init__(self, family: Family, files: Files, connections: Connections) -> None:
         self._connections = connections
@@ -56,7 +57,7 @@ class Handover:
     async def hand_over(
         self, departure: Departure, stream: Stream, connection: socket.socket
     ) -> None:
-        """Have what is held restored on its new node, and go on there; raises SsiError."""
+        """Have the target restore and run the held process; raises SsiError."""
         wishes = await self._make_ready(departure)
         departure.save()
         try:
@@ -76,10 +77,10 @@ class Handover:
         faults.hit("departure-committed", departure.dump.holder.pid)
         await self.commit(departure)
 
-    # -- what is sent ----------------------------------------------------------------------------
+    # -- images and wishes -----------------------------------------------------------------------
 
     async def _make_ready(self, departure: Departure) -> Wishes:
-        """Plan what becomes of it here, and have the images be fit for its new node."""
+        """Plan the ghost that stays here, and rewrite the images for the target."""
         pid, body, folder = departure.pid, departure.body, departure.folder
         departure.children = self._family.list_children(pid)
         found = await self._files.sort(pid, body, folder, departure.keeper)
@@ -113,7 +114,7 @@ class Handover:
         return Plan(kind, found.kept, found.halves, owners)
 
     def _parent_of(self, departure: Departure) -> int:
-        """Return its parent, 0 if that is neither here nor where a stand-in is of it."""
+        """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
         parent, stand_ins = parent_of(departure.pid), self._places.stand_ins
         is_visitor = parent not in stand_ins or parent in stand_ins.visitors
         is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
@@ -125,18 +126,18 @@ class Handover:
         except OSError as error:
             raise CannotMove(f"node{departure.target} is out of reach: {error}") from error
         if departure.dump.way == Way.LATER:
-            # From now on it is a matter between who has the pages and who fetches them.
+            # From now on only the page server and the pager use the connection.
             connection.close()
 
-    # -- until it is ready -----------------------------------------------------------------------
+    # -- until the process is ready --------------------------------------------------------------
 
     async def _await_ready(self, departure: Departure, stream: Stream) -> None:
-        """Wait until it is restored and held there; raises SsiError if it is not."""
+        """Wait until the process is restored and held on the target; raises SsiError."""
         ready = asyncio.ensure_future(self._hear_ready(departure, stream))
         waits: list[Awaitable[object]] = [asyncio.shield(ready)]
         if departure.dump.stage < dumps.Stage.HELD:
             waits.append(departure.dump.holder.ended.wait())
-        # Its new node sees to it that this has an end.
+        # The target limits this wait.
         await wait_first(waits)
         if not ready.done():
             ready.cancel()
@@ -147,12 +148,12 @@ class Handover:
         try:
             await stream.answer()
         except NodeLost:
-            # If only its daemon was killed, or the connection, it may become ready all the same.
+            # If only the target's ssid or the connection died, the process may still become ready.
             if not await self.ask_target(departure, "ready"):
                 raise
 
     async def ask_target(self, departure: Departure, flag: str) -> bool:
-        """Tell whether it is "ready" there; or what stood for it is "given_up", and it is not."""
+        """Ask whether the process is "ready", or its ghost or stand-in was "given_up" in vain."""
         try:
             words = {"move": departure.move}
             answer = await self._asking.ask(departure.target, "arrive-ready", words)
@@ -161,10 +162,10 @@ class Handover:
         return wire.get_flag(answer, flag)
 
     async def look_after_ghost(self, departure: Departure) -> None:
-        """It stays; unless what stands for it has ended of that, as its parent has seen."""
+        """Kill the process if its parent has seen the failed move end its ghost or placeholder."""
         body, is_lost = departure.body, False
         if body and departure.goes_home:
-            with contextlib.suppress(NodeLost):  # then nobody can tell
+            with contextlib.suppress(NodeLost):  # then the ghost's fate is unknown
                 answer = await self._asking.ask(body.home, "ghost-where", {"id": body.id})
                 is_lost = wire.get_int(answer, "node", 0, MAX_NODE) == 0
         elif departure.takes_place:
@@ -174,20 +175,21 @@ class Handover:
                 body.life = Life.LEFT
             departure.dump.decide(Answer(Verdict.KILL))
 
-    # -- it leaves -------------------------------------------------------------------------------
+    # -- the process leaves ----------------------------------------------------------------------
 
     async def decide(self, departure: Departure) -> None:
-        """It leaves, as it is ready there; raises CannotMove if it has been killed."""
+        """Decide that the ready process leaves; raises CannotMove if the process was killed."""
         body, plan, target = departure.body, departure.plan, departure.target
         try:
             if body:
                 await departure.dump.hold()
                 await self._tell_home(departure, body)
-            # Once its ghost has been told there is no way back.
+            # Once the ghost has been told there is no way back.
             if (departure.goes_home or not body) and not self._asking.is_alive(target):
                 raise NodeLost(f"node{target} was lost")
             if plan.kind:
-                # A placeholder's parent hears of it from its home, if that is another node.
+                # A placeholder's parent hears of the process from its home, if that is another
+                # node.
                 below = body.home if body and plan.kind == Kind.PLACEHOLDER else 0
                 self._ghosts.adopt(
                     departure.pid, departure.keeper, target, kind=Kind(plan.kind),
@@ -200,7 +202,7 @@ class Handover:
         (departure.folder / DECIDED).touch()
 
     async def commit(self, departure: Departure) -> None:
-        """It has left: have what is here follow, then have it go on there."""
+        """Carry out the plan for a process that has left, then let the target run the process."""
         body = departure.body
         if body:
             body.life = Life.LEFT
@@ -216,13 +218,13 @@ class Handover:
         self._family.leave(departure.pid)
         self._family.follow(departure.pid, departure.children)
         faults.hit("departure-done", departure.dump.holder.pid)
-        # Before it may move on from there, or come back.
+        # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
         await self._tell_target(departure, goes_on=True)
         await self._connections.open_ports(departure.move, departure.target)
 
     async def _await_done(self, departure: Departure) -> int:
-        """Return 0 when nothing but a ghost is left of it here, or an errno."""
+        """Return 0 when at most a ghost is left of the process here, or an errno."""
         dump = departure.dump
         await wait_first([dump.wait(dumps.Stage.DONE), dump.holder.ended.wait()])
         if dump.stage >= dumps.Stage.DONE and not (departure.body and dump.failure):
@@ -230,7 +232,7 @@ class Handover:
         fate = dump.fate
         logger.warning("move %s: CRIU has failed, the process %s", departure.move, fate.value)
         if departure.body:
-            # Its ghost has been told: it goes on there, whatever is left here.
+            # The ghost has been told: the process goes on at the target in any case.
             if fate not in {Fate.GONE, Fate.GHOST}:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(departure.pid, signal.SIGKILL)
@@ -238,13 +240,13 @@ class Handover:
         return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
 
     async def _take_back(self, departure: Departure) -> None:
-        """It stays although that was decided otherwise: CRIU has not done it."""
+        """Undo the decision that the process leaves: CRIU has not carried out the plan."""
         (departure.folder / DECIDED).unlink(missing_ok=True)
         self._ghosts.disown(departure.pid)
         await self._tell_all(departure, self._places.node)
         await self._tell_target(departure, goes_on=False)
 
-    # -- who has to know -------------------------------------------------------------------------
+    # -- notices to other nodes ------------------------------------------------------------------
 
     async def _tell_target(self, departure: Departure, *, goes_on: bool) -> None:
         if goes_on:
@@ -254,7 +256,7 @@ class Handover:
             await self._asking.ask(departure.target, "arrive-end", end)
 
     async def _tell_home(self, departure: Departure, body: Body) -> None:
-        """Have the ghost know where its body is about to be; raises CannotMove if it is gone."""
+        """Tell the ghost the next node of its body; raises CannotMove if the ghost is gone."""
         if departure.goes_home:
             return
         with contextlib.suppress(NodeLost):
@@ -262,14 +264,14 @@ class Handover:
                 raise CannotMove("it has been killed, or where it was to go")
 
     async def _tell_all(self, departure: Departure, node: int) -> None:
-        """Have remnants and children know on which node it is going to be."""
+        """Tell remnants and children the next node of the process."""
         for other, key in departure.plan.owners:
             with contextlib.suppress(NodeLost):
                 await self._tell_keeper(departure, other, key, node)
         await self._family.tell_moved(departure.pid, departure.children, node)
 
     async def _tell_keeper(self, departure: Departure, node: int, key: str, target: int) -> bool:
-        """Have what keeps descriptors know who is going to use them; return whether it is there."""
+        """Tell a ghost which node will use its descriptors; return whether the ghost exists."""
         owner = self._bodies.find_by_ghost(key)
         left = await self._files.list_left(departure.pid, owner) if owner else []
         words: Message = {"id": key, "node": target, "fds": left}

@@ -16,8 +16,8 @@ from ssi.node.process.device import get_descriptor
 from ssi.node.processes import is_ending, read_stat, start_of
 
 STILL_S = 120.0
-"""What has used no processor for so long makes no progress. The root may be blocked for a while, as
-others recover it."""
+"""A process that has used no processor for so long makes no progress. The root may be blocked for a
+while during its recovery by other nodes."""
 
 GHOST = "/usr/bin/onnode"
 _UTIME, _STIME = 11, 12
@@ -25,7 +25,7 @@ _UTIME, _STIME = 11, 12
 
 
 class Fate(enum.Enum):
-    """What has become of a process that CRIU has held."""
+    """The state of a process after CRIU has let go."""
 
     RUNS = "runs"
     GHOST = "ghost"
@@ -33,7 +33,7 @@ class Fate(enum.Enum):
 
 
 class Holder:
-    """A process of which somebody has to know when it ends, whoever's child it is."""
+    """A process whose end ssid watches for, whether or not the process is a child of ssid."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
@@ -50,18 +50,18 @@ class Holder:
 
     @classmethod
     def find(cls, pid: int, begun: int) -> Holder:
-        """Return the one that a daemon before this one had; another of its PID it is not."""
+        """Return a process that an earlier ssid watched; a reused PID counts as ended."""
         one = cls(pid)
         if one.begun != begun:
             one.close()
         return one
 
     def dump(self) -> tuple[int, int]:
-        """Return what `find` wants."""
+        """Return the arguments for `find`."""
         return self.pid, self.begun
 
     def close(self) -> None:
-        """It has ended, or nobody has to know that any more."""
+        """Stop watching the process, and mark the process as ended."""
         if self._fd >= 0:
             asyncio.get_running_loop().remove_reader(self._fd)
             os.close(self._fd)
@@ -69,12 +69,12 @@ class Holder:
         self.ended.set()
 
     def check(self) -> None:
-        """Raise HolderKilled if it has ended, be it this moment."""
+        """Raise HolderKilled if the process has ended, even this very moment."""
         if self._fd < 0 or select.select([self._fd], [], [], 0)[0]:
             raise HolderKilled
 
     def take(self, fd: int) -> int:
-        """Return a duplicate of one of its descriptors; raises OSError."""
+        """Return a duplicate of a descriptor of the process; raises OSError."""
         return get_descriptor(self._fd, fd)
 
     def kill(self) -> None:
@@ -83,7 +83,7 @@ class Holder:
                 signal.pidfd_send_signal(self._fd, signal.SIGKILL)
 
     async def wait_end(self) -> None:
-        """Wait until it has ended; it is killed if it makes no progress."""
+        """Wait until the process has ended; kill a process that makes no progress."""
         if not await wait_first([self.ended.wait()], lambda: spent(self.pid)):
             self.kill()
             await self.ended.wait()
@@ -92,7 +92,7 @@ class Holder:
 async def wait_first(
     events: Collection[Awaitable[object]], progress: Callable[[], object] | None = None
 ) -> bool:
-    """Wait for one of several events; False if what is given as progress does not change."""
+    """Wait for one of several events; return False if the value of `progress` stops changing."""
     tasks = [asyncio.ensure_future(event) for event in events]
     before: object = None
     try:
@@ -109,7 +109,7 @@ async def wait_first(
     finally:
         for task in tasks:
             task.cancel()
-            # Whoever wants to know how one has ended looks himself.
+            # A caller that needs the result of an event looks at the event itself.
             task.add_done_callback(lambda task: task.cancelled() or task.exception())
 
 
@@ -124,7 +124,7 @@ def spent(*pids: int) -> int:
 
 
 def find_fate(pid: int, begun: int) -> Fate:
-    """Tell what has become of the process of this PID that began then, once nobody holds it."""
+    """Return the fate of the process with this PID and start time, once CRIU has let go."""
     try:
         program = os.readlink(f"/proc/{pid}/exe")
         if start_of(pid) != begun:
@@ -133,12 +133,12 @@ def find_fate(pid: int, begun: int) -> Fate:
         return Fate.GONE
     if is_ending(pid):
         return Fate.GONE
-    # Not what is in its memory: who looks there may have to wait.
+    # The program decides, not the memory: a reader of the memory may have to wait.
     return Fate.GHOST if program.endswith(GHOST) else Fate.RUNS
 
 
 class HolderKilled(CannotMove):
-    """CRIU has ended, and nobody has had it do so: the process goes on."""
+    """CRIU has ended without an order from ssid: the process goes on."""
 
     def __init__(self) -> None:
         super().__init__("CRIU was killed")

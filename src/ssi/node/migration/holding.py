@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Holding processes, so that their parent does not hear that they stop or end.
 
-What CRIU makes of a task does not stand a SIGCHLD (criu/pie/restorer.c: sigchld_handler). To hold
-is to trace, and to trace is a matter of one thread.
+A task that CRIU is restoring fails on a SIGCHLD (criu/pie/restorer.c: sigchld_handler). ssid holds
+a process by tracing, and a single thread must do all the tracing.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @contextlib.asynccontextmanager
 async def holding(pids: Collection[int]) -> AsyncIterator[None]:
-    """Hold these as long as this lasts; those that cannot be held have ended, or are traced.
+    """Hold these processes within the context; skip processes that have ended or are traced.
 
-    Raises TimeoutError if one waits for something that cannot be interrupted.
+    Raises TimeoutError if a process is in an uninterruptible wait.
     """
     if not pids:
         yield
@@ -55,13 +55,13 @@ def _hold(pids: Collection[int], stopped: dict[int, int]) -> None:
 
 def _let_go(stopped: dict[int, int]) -> None:
     for pid, number in stopped.items():
-        # One that was killed meanwhile is told of now: to let go of it is all.
+        # The parent of a process that was killed meanwhile is told now: detaching is enough.
         with contextlib.suppress(OSError):
             _trace(_DETACH, pid, number)
 
 
 def _wait_stop(pid: int) -> int:
-    """Wait until it is held; return the signal that it was about to get, 0 for none."""
+    """Wait until a process is held; return the signal that was about to arrive, 0 for none."""
     _, status = os.waitpid(pid, _WALL)
     by_us = status >> 16
     return os.WSTOPSIG(status) if os.WIFSTOPPED(status) and not by_us else 0
@@ -79,14 +79,14 @@ def _trace(request: int, pid: int, data: int = 0) -> None:
 def find_stop(pid: int) -> int:
     """Return the signal by which a stopped process was stopped, which /proc does not say; or 0.
 
-    It is traced for a moment, and stays stopped. Not for an event loop's thread: it waits, and only
-    the thread that traces may.
+    The process is traced for a moment, and stays stopped. Not for an event loop's thread: this
+    function waits, and only the tracing thread may wait.
     """
     with contextlib.suppress(OSError):
         _trace(_SEIZE, pid)
         found, status = os.waitpid(pid, _WALL | os.WNOHANG)
         if not found:
-            # It has just gone on: only who is stopped can be let go.
+            # The process has just continued, and only a stopped process can be detached.
             _trace(_INTERRUPT, pid)
             _, status = os.waitpid(pid, _WALL)
         if os.WIFSTOPPED(status):

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""CRIU's images: files of protobuf messages, changed without knowing most of what is there.
+"""CRIU's images: files of protobuf messages, edited without knowing most of their fields.
 
-A message is a list of numbered fields; what we do not know is kept as it is. The numbers that we do
-know are in rewrite.py. The protobuf library would do the same with CRIU's own descriptions of all
-messages: a second to load and ten megabytes in each node's ramdisk.
+A message is a list of numbered fields; unknown fields stay unchanged. rewrite.py has the known
+numbers. The protobuf library would do the same with CRIU's own descriptions of all messages: a
+second to load and ten megabytes in each node's ramdisk.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _WORD = struct.Struct("=I")
 VARINT, FIXED64, BYTES, FIXED32 = 0, 1, 2, 5
 
 COMMON_MAGIC = 0x54564319
-"""The first word of an image; the second says of what kind it is."""
+"""The first word of an image; the second word gives the kind of image."""
 
 MAX_VARINT = 10
 
@@ -31,19 +31,19 @@ class Fields:
     """One message: fields in the order in which they came."""
 
     def __init__(self, data: bytes = b"") -> None:
-        """Parse it; raises ProtocolError."""
+        """Parse a message; raises ProtocolError."""
         self._fields: list[tuple[int, int, Value]] = list(_parse(data))
 
     @classmethod
     def of(cls, values: Mapping[int, Value | Fields]) -> Fields:
-        """Return one with these fields."""
+        """Return a message with these fields."""
         fields = cls()
         for field, value in values.items():
             fields.set(field, value)
         return fields
 
     def number(self, field: int) -> int:
-        """Return the value of a field that is a number, 0 if it is missing."""
+        """Return the value of a numeric field, 0 for a missing field."""
         found = (value for number, _, value in self._fields if number == field)
         return next((value for value in found if isinstance(value, int)), 0)
 
@@ -55,7 +55,7 @@ class Fields:
         ]  # fmt: skip
 
     def text(self, field: int) -> bytes:
-        """Return the value of a field of bytes, empty if it is missing."""
+        """Return the value of a field of bytes, empty for a missing field."""
         return next(iter(self.texts(field)), b"")
 
     def has(self, field: int) -> bool:
@@ -65,7 +65,7 @@ class Fields:
         self._fields = [one for one in self._fields if one[0] not in fields]
 
     def set(self, field: int, value: Value | Fields) -> None:
-        """Give a field one value, at its old place if it had one."""
+        """Give a field one value; an existing field keeps its place."""
         kind = VARINT if isinstance(value, int) else BYTES
         fresh = field, kind, value.dump() if isinstance(value, Fields) else value
         for index, (number, _, _) in enumerate(self._fields):
@@ -78,7 +78,7 @@ class Fields:
         self._fields.append((field, BYTES, value.dump()))
 
     def inner(self, field: int) -> Iterator[Fields]:
-        """Yield each message that is in a field; what is done to it counts when the next comes."""
+        """Yield each message in a field; a change is stored when the iteration continues."""
         for index, (number, kind, value) in enumerate(self._fields):
             if number == field and isinstance(value, bytes):
                 message = Fields(value)
@@ -142,7 +142,7 @@ class Image:
     """A file of such messages."""
 
     def __init__(self, path: Path) -> None:
-        """Read it; raises OSError, ProtocolError."""
+        """Read the image; raises OSError, ProtocolError."""
         self._path = path
         data = read_bytes(path)
         if len(data) < 2 * _WORD.size or _WORD.unpack_from(data)[0] != COMMON_MAGIC:
@@ -162,7 +162,7 @@ class Image:
 
 
 def edit(folder: Path, names: str) -> Iterator[Fields]:
-    """Yield each entry of the images of these names; what is done to it is saved behind the last.
+    """Yield each entry of the images of these names; save each image after its last entry.
 
     Raises OSError, ProtocolError.
     """

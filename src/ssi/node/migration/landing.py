@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The connection of a move, beside those of ICS: only bytes, which CRIU itself may send.
+"""The connection of a move, separate from ICS: only bytes, which CRIU itself may send.
 
-Who is to receive listens for this one connection, which comes from the other daemon's reserved
-ports, and shows a token of which ICS has told. What it carries is not encrypted, as the blocks and
-locks of the root are not.
+The receiving ssid listens for this one connection. The sending ssid connects from a reserved port,
+and shows a token that came through ICS. The data is unencrypted, like the blocks and locks of the
+root.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ CONNECT_S = 10.0
 TOKEN = 32
 BACKLOG = 16
 UNDERWAY = 64 * 1024 * 1024
-"""Bytes that may be sent and not have come. CRIU sends 26 MB and then reads as much, while they go.
-They are the process's own pages, no copies."""
+"""The most bytes in flight. CRIU sends 26 MB, and reads as much again while these bytes travel. The
+bytes are the process's own pages, not copies."""
 
 _SO_SNDBUFFORCE = 32
-"""As asm-generic/socket.h has it; the socket module has no name for it."""
+"""From asm-generic/socket.h; the socket module lacks this constant."""
 
 
 class Landing:
@@ -46,7 +46,7 @@ class Landing:
         self._listener.setblocking(False)
 
     def describe(self) -> Message:
-        """Return what the other node must know."""
+        """Return the port and the token for the other node."""
         return {"port": self._listener.getsockname()[1], "token": wire.put_bytes(self._token)}
 
     async def accept(self) -> socket.socket:
@@ -101,7 +101,7 @@ async def connect(
             await loop.sock_connect(connection, (places.address(other), port))
             set_options(connection)
             await loop.sock_sendall(connection, token)
-        # As CRIU wants it.
+        # CRIU needs a blocking socket.
         connection.setblocking(True)
         with contextlib.suppress(PermissionError):  # only root may
             connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, UNDERWAY)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files that have lost the name by which they were opened, and have another one."""
+"""Open files that were unlinked under their first name but still have another hard link."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from pathlib import Path
 from ssi.node.migration.criu import CannotMove
 
 DELETED = " (deleted)"
-"""What /proc adds to a name that is none any more."""
+"""The suffix that /proc adds to an unlinked name."""
 
 
 def find_link(pid: int, path: str, inode: int) -> str:
-    """Return a name that a file of a process has now, in the folder of its first one.
+    """Return a current name of a process's file, in the folder of the file's first name.
 
     Raises CannotMove.
     """
@@ -32,7 +32,7 @@ def find_link(pid: int, path: str, inode: int) -> str:
 
 
 def find_obstacles(pid: int) -> Iterator[str]:
-    """Tell which files of a process nobody would find again: their names are in other folders."""
+    """Yield an obstacle for each unlinked file whose remaining names are in other folders."""
     for link in (*Path(f"/proc/{pid}/fd").iterdir(), *Path(f"/proc/{pid}/map_files").iterdir()):
         try:
             path = os.readlink(link)
@@ -41,6 +41,6 @@ def find_obstacles(pid: int) -> Iterator[str]:
                 if stat.S_ISREG(status.st_mode) and status.st_nlink:
                     find_link(pid, path, status.st_ino)
         except FileNotFoundError:
-            continue  # it has just been closed
+            continue  # the file has just been closed
         except CannotMove as error:
             yield str(error)

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Locks of files: which a process holds, and who waits for them.
+"""File locks: the locks that a process holds, and their waiters.
 
-Where a process comes to, its locks are asked for before it lets go of them where it was: its own
-CRIU has children do so that share its descriptors, and they wait (native/criu/preload.c). Once the
-source has let go they have the locks, unless somebody else has waited longer: then the process
-stays.
+The target requests the locks of a process before the source releases them. The restoring CRIU forks
+takers, which share the descriptors of the process and wait for the locks (native/criu/preload.c).
+The takers get the locks when the source lets go. If another process has waited longer, the moving
+process stays.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from ssi.node.smallfiles import read_bytes, read_record, read_text
 from ssi.node.waiting import STEP_S
 
 LOCKSPACE = "root"
-"""Of the root in DLM, as mount has made it."""
+"""The root's lock space in DLM, which mount has made."""
 
 QUEUED_S = 30.0
 
@@ -49,7 +49,7 @@ _WAITING = re.compile(r"^(\d+) .* nodeid (\d+) pid (\d+) .*\bWAITING\b", re.MULT
 
 
 class Kind(enum.StrEnum):
-    """Of a lock, as the kernel calls it."""
+    """The kernel's name for a kind of lock."""
 
     FLOCK = "FLOCK"
     POSIX = "POSIX"
@@ -58,7 +58,7 @@ class Kind(enum.StrEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Lock:
-    """What a process has locked, or a part of it."""
+    """A process's lock on a file, or on a part of a file."""
 
     kind: str
     inode: Natural
@@ -70,7 +70,7 @@ def list_locks(pid: int) -> list[Lock]:
     """Return the locks that a process holds; raises OSError."""
     found = []
     for name in os.listdir(f"/proc/{pid}/fdinfo"):
-        with contextlib.suppress(FileNotFoundError):  # it has just been closed
+        with contextlib.suppress(FileNotFoundError):  # the descriptor has just been closed
             info = read_record(f"/proc/{pid}/fdinfo/{name}")
             for kind, inode in _LOCK.findall(info):
                 path = os.readlink(f"/proc/{pid}/fd/{name}")
@@ -132,7 +132,7 @@ def list_takers(move: str) -> list[int]:
 
 
 def end_takers(move: str) -> None:
-    """Have none of those be left: CRIU has ended."""
+    """Kill the processes that a move's CRIU has left behind."""
     for pid in list_takers(move):
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
@@ -140,7 +140,7 @@ def end_takers(move: str) -> None:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Waiter:
-    """Somebody who waits for a lock."""
+    """A process that waits for a lock."""
 
     node: int
     pid: Pid
@@ -148,7 +148,7 @@ class Waiter:
 
 
 class Locks:
-    """Finds who waits, on all nodes."""
+    """Finds the waiters for locks on all nodes."""
 
     def __init__(self, asking: Asking, ics: Ics) -> None:
         self._asking = asking
@@ -162,7 +162,7 @@ class Locks:
         }  # fmt: skip
 
     async def wait_queued(self, takers: Collection[Holder]) -> None:
-        """Wait until each of these has its lock, or stands in line for it."""
+        """Wait until each taker has its lock or is in the lock's queue."""
         async with asyncio.timeout(QUEUED_S):
             while True:
                 waiting = await asyncio.to_thread(find_waiting)
@@ -175,7 +175,7 @@ class Locks:
                 await asyncio.sleep(STEP_S)
 
     async def check(self, locks: Collection[Lock], ours: Collection[int] = ()) -> None:
-        """Raise CannotMove if others wait for one of these than `ours`, processes of this node."""
+        """Raise CannotMove if `locks` have a waiter other than the local processes `ours`."""
         paths = {lock.inode: lock.path for lock in locks}
         if not paths:
             return
@@ -197,7 +197,7 @@ class Locks:
 
 
 async def _list_queued() -> list[Waiter]:
-    """Return who waits in the queues of fcntl's locks, which are the same on all nodes."""
+    """Return the waiters in the queues of fcntl's locks, which are the same on all nodes."""
     process = await asyncio.create_subprocess_exec(
         "dlm_tool", "plocks", LOCKSPACE,
         stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.DEVNULL,

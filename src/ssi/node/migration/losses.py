@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a process would lose in a file, besides what keeps it from moving: then it is not saved."""
+"""Obstacles to saving a process, beyond the obstacles to a move: state that a file would lose."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from ssi.node.process.family import list_children
 
 
 def find_losses(pid: int) -> Iterator[str]:
-    """Return what a process would lose, or find changed, in a file."""
+    """Yield the state that a saved process would lose or find changed."""
     for child in list_children(pid):
         yield f"it has a child, process {child}, which would not be saved"
     for fd, target in list_open(pid):
-        with contextlib.suppress(FileNotFoundError):  # it has just been closed
+        with contextlib.suppress(FileNotFoundError):  # the descriptor has just been closed
             if what := _describe(pid, fd, target):
                 yield f"descriptor {fd} is {what}"
     with contextlib.suppress(FileNotFoundError):
@@ -71,6 +71,6 @@ def is_terminal(pid: int, fd: int) -> bool:
         with duplicated(pid, fd) as mine:
             fcntl.ioctl(mine, termios.TCGETS, bytes(struct.calcsize("60s")))
     except OSError as error:
-        # A terminal that has hung up is one.
+        # A terminal that has hung up still counts.
         return error.errno == errno.EIO
     return True

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who is in a process group or a session, on all nodes, and in which order they move."""
+"""The processes of a group or a session on all nodes, and the order of their moves."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ssi.node.process.places import Places
 
 
 class Kind(enum.StrEnum):
-    """What processes have in common."""
+    """The kind of a set of processes."""
 
     GROUP = "process group"
     SESSION = "session"
@@ -32,7 +32,7 @@ _NUMBER_OF = {Kind.GROUP: group_of, Kind.SESSION: session_of}
 def put_in_order(parents: Mapping[int, int], leader: int) -> list[int]:
     """Return the keys, which are processes: the leader, then no child before its parent.
 
-    What comes to a node finds its parent there, and its group.
+    An arriving process then finds its parent and its group on the target.
     """
 
     def depth(pid: int) -> int:
@@ -45,7 +45,7 @@ def put_in_order(parents: Mapping[int, int], leader: int) -> list[int]:
 
 
 class Members:
-    """Finds them on all nodes, and tells those of this one."""
+    """Finds the processes of a group or session on all nodes, and reports the local processes."""
 
     def __init__(self, cluster: Cluster, asking: Asking, places: Places, ics: Ics) -> None:
         self._cluster = cluster
@@ -67,7 +67,7 @@ class Members:
             words = {"kind": kind, "number": number}
             answer = await self._asking.ask(node, "members", words)
         except NodeLost:
-            return {}  # its processes are lost as well
+            return {}  # the node's processes are lost as well
         return {
             wire.get_int(one, "pid", 1, MAX_PID): wire.get_int(one, "parent", 0, MAX_PID)
             for one in wire.get_objects(answer, "members")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keeps a process of this node from moving, in words for its user.
+"""The obstacles that keep a process of this node from moving, in words for its user.
 
-All of it is found by looking, before anything is frozen. What CRIU alone can tell it still tells
-later, and the process stays then, too.
+ssid finds these obstacles by inspection, before the process is frozen. CRIU reports later the
+obstacles that only CRIU can find, and the process stays then, too.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ NAMESPACES = {
 }  # fmt: skip
 DEVICES = re.compile(r"/dev/(null|zero|full|random|urandom|ssi|console|tty\w*|pts/\d+)")
 STREAMS = f"{FOLDER}/.stream"
-"""What pipes of other nodes are called here (ssi.node.devfs.streams)."""
+"""The prefix of the local names of other nodes' pipes (ssi.node.devfs.streams)."""
 OURS = f"/proc/{CONTROL}/"
 KNOWN = frozenset({"eventfd", "eventpoll", "inotify", "signalfd", "timerfd"})
 """Anonymous inodes that CRIU takes along."""
@@ -63,7 +63,8 @@ CAPABILITIES = {
     6: "CAP_SETGID", 8: "CAP_SETPCAP", 12: "CAP_NET_ADMIN", 18: "CAP_SYS_CHROOT",
     21: "CAP_SYS_ADMIN", 25: "CAP_SYS_TIME",
 }  # fmt: skip
-"""Without one of these CRIU fails, or kills what it restores: tried one by one with CRIU 4.1.1."""
+"""CRIU fails, or kills the restored process, if any of these capabilities is missing: tried one by
+one with CRIU 4.1.1."""
 
 _DELETED = " (deleted)"
 _SYSV = re.compile(r"/SYSV[0-9a-f]{8}|(/sysroot)?/cluster/sysv\.")
@@ -76,7 +77,7 @@ _FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Usual:
-    """What all processes of the userland have in common; a process that differs stays."""
+    """The properties common to all processes of the userland; a process that differs stays."""
 
     namespaces: Mapping[str, Collection[int]]
     """The inodes of their namespaces, by names as in NAMESPACES."""
@@ -84,7 +85,7 @@ class Usual:
 
 
 class Inquiry:
-    """What keeps a process of any node: the question, and this node's answer."""
+    """The request for the obstacles of a process on any node, and this node's answer."""
 
     def __init__(
         self, name: str, check: Callable[[int, Caller], None],
@@ -98,7 +99,7 @@ class Inquiry:
         ics.serve(name, foreign.pass_on(self._answer))
 
     async def ask(self, pid: int, caller: Caller) -> list[str]:
-        """Return what keeps a process of any node; raises CannotMove if that cannot be said."""
+        """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
         answer = await self._foreign.ask_where(pid, self._name, {"pid": pid, "caller": caller})
         raise_refusal(pid, answer)
         return wire.get_texts(answer, "obstacles")
@@ -115,7 +116,7 @@ class Inquiry:
 
 
 class Obstacles(Inquiry):
-    """What keeps processes from moving."""
+    """The obstacles to moves."""
 
     def __init__(
         self, places: Places, foreign: Foreign, connections: Connections, ics: Ics
@@ -125,9 +126,9 @@ class Obstacles(Inquiry):
         self._connections = connections
 
     async def find(self, pid: int, *, to_leave: bool = True) -> list[str]:
-        """Return what keeps a process of this node; raises ProcessLookupError, or CannotMove.
+        """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove.
 
-        One that is only to be saved does not leave.
+        `to_leave` is false for a process that is only to be saved.
         """
         body = self._places.bodies.find(pid)
         pinned = []
@@ -138,7 +139,7 @@ class Obstacles(Inquiry):
         if found := await threads.find_obstacles(pid):
             return pinned + found
         try:
-            # It may be in the memory of a process that is held for as long as the root is.
+            # The inspection may block on the memory of a process for as long as the root blocks.
             async with asyncio.timeout(WITHIN_S):
                 look = functools.partial(self._look, pid, to_leave=to_leave)
                 return _shorten(pinned + await by_own_thread(look))
@@ -182,7 +183,7 @@ def check_right(pid: int, caller: Caller) -> None:
 
 
 def find_lost(pid: int) -> str:
-    """Return what a process has dropped for good, and needs to come home, where it begins as CRIU.
+    """Return the capabilities that a process has dropped for good but needs as CRIU at home.
 
     Raises ProcessLookupError.
     """
@@ -194,12 +195,12 @@ def list_obstacles(
     pid: int, usual: Usual, find_more: Callable[[int], Iterable[str]] = lambda _: (), *,
     to_leave: bool = True,
 ) -> list[str]:  # fmt: skip
-    """Return what keeps process `pid` of this node; raises ProcessLookupError."""
+    """Return the obstacles of local process `pid`; raises ProcessLookupError."""
     for _ in range(MOST_LOOKS):
         try:
             return [*_look(pid, usual, to_leave=to_leave), *find_more(pid)]
         except (FileNotFoundError, ProcessLookupError) as error:
-            # It may have closed something meanwhile, or another one that was looked at has ended.
+            # The process may have closed a file meanwhile, or another inspected process has ended.
             if is_ending(pid):
                 raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
     return ["what it has open changes all the time"]
@@ -208,7 +209,7 @@ def list_obstacles(
 def _look(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
     found = [*_find_surroundings(pid, usual), *_find_states(pid, usual)]
     if _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/":
-        # Otherwise its names are not ours.
+        # Otherwise the paths of the process mean other files to ssid.
         found += [*_find_folder(pid), *_find_descriptors(pid, to_leave=to_leave)]
         found += [*_find_mappings(pid), *links.find_obstacles(pid)]
     found += [*unfit.find_obstacles(pid), *sharing.find_obstacles(pid)]
@@ -247,7 +248,7 @@ def _find_folder(pid: int) -> Iterator[str]:
 
 def _moves_along(link: Path, status: os.stat_result) -> bool:
     """Tell whether a file that a process has is the same, or not needed, on another node."""
-    # If another node has removed or renamed it, the first look at its name tells this one of it.
+    # If another node has removed or renamed the file, the first lookup tells this node so.
     return any(_is_everywhere(os.readlink(link), status) for _ in range(2))
 
 
@@ -260,12 +261,12 @@ def _is_everywhere(path: str, status: os.stat_result) -> bool:
 
 
 def _is_nameless(status: os.stat_result) -> bool:
-    """Tell whether something is a folder that is not at its path: it cannot be linked there."""
+    """Tell whether a file missing from its path is a folder, which cannot be linked there."""
     return stat.S_ISDIR(status.st_mode) and status.st_nlink > 0
 
 
 def _is_unlinked(status: os.stat_result) -> bool:
-    """Tell whether a file has no name: if it was opened by its handle, /proc shows "/" for it."""
+    """Tell whether a file has no name: /proc shows "/" for such a file opened by its handle."""
     return stat.S_ISREG(status.st_mode) and not status.st_nlink
 
 
@@ -333,9 +334,9 @@ def _number(target: str) -> int:
 
 
 def _find_in_pairs(pid: int, ends: Mapping[int, sockets.Socket], own: set[int]) -> Iterator[str]:
-    """Tell what keeps ends of socket pairs of a process that leaves, by its descriptors."""
+    """Yield the obstacles among a leaving process's ends of socket pairs, given by descriptor."""
     for fd, others in find_sharers(pid, ends).items():
-        # What comes to it would be taken to where the process is, whoever waits for it.
+        # The socket's data would go to the moved process, even if another process waits to read.
         if users := sorted({other for other, _ in others}):
             more = f" and {len(users) - 1} more have" if len(users) > 1 else " has"
             yield f"descriptor {fd} is a Unix socket that process {users[0]}{more} as well"
@@ -359,7 +360,8 @@ def _describe(path: Path, target: str, own: Collection[int], *, to_leave: bool) 
     if target.startswith(("anon_inode:", "pidfd:")):
         kind = target.removeprefix("anon_inode:").strip("[]").partition(":")[0]
         return "" if kind in KNOWN else f"a descriptor of {kind}"
-    # Ours are not to be looked at: who reads his cantmove has it open, and would read nothing.
+    # Skip ssid's own files: a process that reads its own cantmove has that file open, and would
+    # read nothing.
     if target.startswith(("pipe:", OURS)):
         return ""
     status = path.stat()
@@ -399,5 +401,5 @@ def _is_mapped_from_root(device: str, path: str) -> bool:
         return device == f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}"
     if path.startswith("/dev/"):
         return False
-    # The inode in the line is the file's; what has another name now is as good as deleted.
+    # The inode in the line is the file's; a renamed file is as good as deleted.
     return path.endswith(_DELETED) or Path(f"{SYSROOT}{path}").exists()

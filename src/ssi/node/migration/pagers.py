@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Pagers: what brings the memory of processes that go on here before all of it has come.
+"""Pagers fetch the memory of processes that run here before all their memory has arrived.
 
-native/criu/pager.c is one. It outlives this daemon.
+The program is native/criu/pager.c. A pager outlives ssid.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ logger = logging.getLogger(__name__)
 PROGRAM = "/usr/lib/ssi/pager"
 FOLDER, KEPT = Path("/run/ssi/pagers"), Path("/run/ssi/kept")
 SOCKET = "lazy-pages.socket"
-"""Beside the images CRIU looks for it there."""
+"""CRIU looks for the pager at this socket beside the images."""
 MISSING = "missing"
 
 LEAST = 16 * 1024 * 1024
-"""Of less memory all is sent at once: that takes no longer than what is to be done for a pager."""
+"""Less memory than this goes at once: sending takes no longer than setting up a pager."""
 
 _ADDRESS, _PAGES, _FLAGS = 1, 2, 4
 _LAZY = 2
@@ -54,13 +54,13 @@ def choose_way(pid: int, *, whole: bool) -> Way:
     """Return how the memory of a process goes; `whole`: not later. Raises ProcessLookupError."""
     fields = read_status(pid)
     if "RssAnon" not in fields:
-        raise ProcessLookupError(pid)  # it has just ended
+        raise ProcessLookupError(pid)  # the process has just ended
     own, shared, swapped = (
         int(fields[name][0]) * 1024 for name in ("RssAnon", "RssShmem", "VmSwap")
     )
     if own < LEAST:
         return Way.BY_CRIU
-    # What is shared is sent at once; what is swapped out would all be in memory at the same time.
+    # Shared pages go at once; swapped pages would all be in memory at the same time.
     return Way.AT_ONCE if whole or shared + swapped >= LEAST else Way.LATER
 
 
@@ -78,12 +78,12 @@ def find_missing(image: Path) -> list[tuple[int, int]]:
 
 
 def add_following(folder: Path, pid: int) -> None:
-    """Have the image of a process's pages tell of those that CRIU has not seen."""
+    """Add the pages that CRIU has not seen to the pagemap image of a process."""
     pairs = sorted(_PAIR.iter_unpack(read_bytes(folder / FOLLOWING)))
     image = Image(folder / f"pagemap-{pid}.img")
     known = 0
     for address, count in pairs:
-        # Where mappings are small it looks at some twice.
+        # CRIU scans some pages twice where mappings are small.
         start, end = max(address, known), address + count * mmap.PAGESIZE
         known = max(known, end)
         if start < end:
@@ -94,7 +94,7 @@ def add_following(folder: Path, pid: int) -> None:
 
 
 def count_pages(pid: int) -> int:
-    """Return how much of a process's memory is there, 0 if it is not."""
+    """Return the number of resident pages of a process, 0 if the process is gone."""
     with contextlib.suppress(OSError):
         return int(read_record(f"/proc/{pid}/statm").split()[1])
     return 0
@@ -109,13 +109,13 @@ def _misses(pid: int) -> bool:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Pager:
-    """One of them, and the node from which it fetches."""
+    """A pager, and the node from which the pager fetches."""
 
     holder: Holder
     source: int
     pid: int
     pages: int
-    """How many its process has had there."""
+    """The number of pages that the process left on the source."""
 
     def signal(self, number: int) -> None:
         if not self.holder.ended.is_set():
@@ -123,9 +123,10 @@ class Pager:
 
 
 class Kept:
-    """Who keeps the memory of processes that have left: people see nothing of them.
+    """The memory keepers of processes that have left; users do not see a keeper.
 
-    native/criu/kept.h makes them. One ends when all has been brought, or nobody serves it any more.
+    native/criu/kept.h makes the keepers. A keeper ends when all pages have been fetched, or when
+    its page server has ended.
     """
 
     def __init__(self, places: Places) -> None:
@@ -133,7 +134,7 @@ class Kept:
         self._tasks = Tasks()
 
     def add(self, pid: int) -> None:
-        """Have one be hidden as long as it is there."""
+        """Hide a keeper until its end."""
         holder = Holder(pid)
         (KEPT / str(pid)).write_text(f"{holder.begun}\n")
         self._watch(holder)
@@ -157,12 +158,12 @@ class Pagers:
     def __init__(self, cluster: Cluster, places: Places) -> None:
         self.kept = Kept(places)
         self._all: dict[str, Pager] = {}
-        """By the moves of their processes."""
+        """The pagers, by the names of their moves."""
         self._tasks = Tasks()
         cluster.on_change.append(self._look_for_losses)
 
     def start(self, folder: Path, pid: int, source: int, connection: socket.socket) -> None:
-        """Start one for what is restored from a folder, whose images came by a connection."""
+        """Start a pager for the images in `folder`, which came through `connection`."""
         move = folder.name
         missing = folder / MISSING
         ranges = find_missing(folder / f"pagemap-{pid}.img")
@@ -194,7 +195,7 @@ class Pagers:
                 pager.signal(signal.SIGUSR1)
 
     def take_over(self) -> None:
-        """Find all that daemons before this one have started."""
+        """Find the pagers and keepers that earlier ssids have started."""
         self.kept.take_over()
         FOLDER.mkdir(mode=0o700, exist_ok=True)
         for path in FOLDER.iterdir():
@@ -210,7 +211,7 @@ class Pagers:
         return sum(max(pager.pages - count_pages(pager.pid), 0) for pager in self._all.values())
 
     def kill(self, move: str) -> None:
-        """End that of a process that does not go on here, if there is one."""
+        """Kill the pager, if any, of a process that will not run here."""
         if pager := self._all.get(move):
             pager.signal(signal.SIGKILL)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The memory of a process on its way: as CRIU sends it to its page server, straight into images.
+"""Receives the memory of a process in CRIU's page server protocol, straight into images.
 
 CRIU's own server would be another process to start in the time in which nothing runs.
 """
@@ -66,7 +66,7 @@ def _entry(fields: dict[int, int]) -> bytes:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Entry:
-    """Pages behind one another, and how they are."""
+    """Consecutive pages and their flags."""
 
     address: int
     count: int
@@ -78,7 +78,7 @@ class _Entry:
 
 
 class _Memory:
-    """One address space: where its pages were, and what was in them."""
+    """One address space: the addresses and contents of its pages."""
 
     def __init__(self, folder: Path, number: int, buffer: bytearray) -> None:
         self._number = number
@@ -88,7 +88,7 @@ class _Memory:
         self._buffer = buffer
         self._made = 0
         self._early: collections.deque[tuple[_Entry, bytes]] = collections.deque()
-        """What has come before others that may be in front of it."""
+        """Pages that arrived before other pages that may have lower addresses."""
 
     def begin(self, path: Path) -> None:
         self._map = path.open("xb")
@@ -96,7 +96,7 @@ class _Memory:
         self._map.write(head + _entry({1: self._number}))
 
     def make_room(self, connection: socket.socket, size: int) -> None:
-        """Have memory for so many bytes, as far as that is found before something comes."""
+        """Allocate up to `size` bytes, until data arrives on the connection."""
         ready = select.poll()
         ready.register(connection, select.POLLIN)
         while self._made < size and not ready.poll(0):
@@ -121,7 +121,7 @@ class _Memory:
         self._early.append((entry, bytes(data)))
 
     def add(self, connection: socket.socket, entry: _Entry) -> None:
-        """Take pages that come behind all that there are."""
+        """Receive pages whose addresses follow all pages written so far."""
         self.place_early(entry.address)
         self._map_entry(entry)
         size = entry.size
@@ -139,7 +139,7 @@ class _Memory:
             self._add(data)
 
     def close(self) -> None:
-        """Have nothing but its pages be there; no file at all if it has not begun."""
+        """Truncate the image to its pages; remove the image if `begin` was never called."""
         if self._made > self._pages.tell():
             self._pages.truncate()
         self._pages.close()
@@ -156,11 +156,11 @@ class Received:
     pages: int = 0
     seconds: float = 0.0
     read: float = 0.0
-    """How much of that until the first page: the dump reads what there is."""
+    """The seconds until the first page, in which the dump scans the memory."""
 
 
 class _Receiver:
-    """What comes by one connection."""
+    """The receiver of the pages from one connection."""
 
     def __init__(self, connection: socket.socket, folder: Path) -> None:
         self._connection = connection
@@ -168,7 +168,7 @@ class _Receiver:
         self._opened = contextlib.ExitStack()
         self._head, self._buffer = bytearray(_HEAD.size), bytearray(PIECE)
         self._memory: _Memory | None = None
-        """What the last pages were of."""
+        """The address space of the last pages."""
         self._process: _Memory | None = None
         self._numbers = self._pages = 0
         self._next = self._open_next()
@@ -181,15 +181,15 @@ class _Receiver:
         self._opened.close()
 
     def _open_next(self) -> _Memory:
-        """Return what the next pages are of, which may have room before they come."""
+        """Return the address space for the next pages, whose room may be allocated in advance."""
         self._numbers += 1
         memory = _Memory(self._folder, self._numbers, self._buffer)
         self._opened.callback(memory.close)
         return memory
 
     def take_all(self, expected: int, *, is_early: bool) -> None:
-        """Take what a dump sends; what `is_early` is kept until it is known what comes besides."""
-        # Before the dump says anything it has much to look at.
+        """Receive a dump's pages; with `is_early` buffer them until the other pages are known."""
+        # The dump has much to inspect before its first message.
         self._next.make_room(self._connection, expected * _PAGE)
         while (head := self._read_head())[0] not in _ENDS:
             command, place, entry = head
@@ -203,7 +203,7 @@ class _Receiver:
                 self._add(self._memory, entry)
 
     def take_rest(self) -> None:
-        """Take what was sent beside a dump, in order of the addresses."""
+        """Receive the pages that were sent apart from the dump, in order of their addresses."""
         memory = self._process
         if memory is None:
             raise ProtocolError("pages of no process")
@@ -215,7 +215,7 @@ class _Receiver:
         memory.place_early(_HIGHEST)
 
     def tell(self) -> Received:
-        """Return how much came, and how fast, but for what was early."""
+        """Return the number of pages received, without the early pages, and the times."""
         return Received(self._pages, self._ended - self._began, self._first - self._began)
 
     def _read_head(self) -> tuple[int, int, _Entry]:
@@ -248,14 +248,14 @@ class _Receiver:
 def receive(
     connection: socket.socket, folder: Path, expected: int = 0, *, apart: bool = False
 ) -> Received:
-    """Write what a dump sends into images; raises OSError, ProtocolError.
+    """Write the pages that a dump sends into images; raises OSError, ProtocolError.
 
-    As many pages as are expected have their memory before they come, as long as the dump reads.
-    `apart`: of the large mappings they come behind the dump's.
+    The receiver allocates memory for the `expected` pages while the dump still reads. With `apart`
+    the pages of large mappings follow the dump's pages.
     """
     with _Receiver(connection, folder) as receiver:
         receiver.take_all(expected, is_early=apart)
-        # That all is here, without an error.
+        # Confirm that all pages have arrived without an error.
         connection.sendall(_WORD.pack(0))
         if apart:
             receiver.take_rest()

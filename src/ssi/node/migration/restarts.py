@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that were saved and go on: restored as a child of `restart`, with its terminal.
 
-`restart` makes a child with the process's PID, which becomes CRIU, which becomes the process.
-Nothing is believed: what the file says must be signed, who asks must have the rights that it gives,
-and once all is restored, and held, rights and files are compared with what was saved.
+`restart` makes a child with the process's PID, which becomes CRIU, which becomes the process. ssid
+trusts nothing: the file must be signed, and the caller must have the rights that the file gives.
+When the process is restored and held, ssid compares its rights and files with the saved state.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ LIMITS = 16
 STANDARD = 3
 
 Start = Callable[[int, str], Awaitable[int]]
-"""Has `restart` make a child with a PID that becomes what a move is of; returns an errno."""
+"""Has `restart` make a child with a PID, to become the process of a move; returns an errno."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -72,10 +72,10 @@ class _Restart(Course):
 
     saved: Saved
     caller: Caller
-    """Who has called `restart`: that process is to be its parent."""
+    """The `restart` command, which is to be the parent of the process."""
     folder: Path
     body: Body | None = None
-    """For one whose PID is another node's."""
+    """Set for a process whose PID belongs to another node."""
     stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
 
     @property
@@ -98,7 +98,7 @@ class _Restart(Course):
         return Answer(Verdict.REFUSED)
 
     def _open(self, fd: int) -> int:
-        """Return what a descriptor that was a terminal leads to: the one of `restart`."""
+        """Return a descriptor of `restart` to replace a descriptor that was a terminal."""
         if fd >= STANDARD:
             fd = next((one for one in range(STANDARD) if is_terminal(self.caller.pid, one)), 0)
         with duplicated(self.caller.pid, fd) as mine:
@@ -116,7 +116,7 @@ class Restarts:
         ics.serve("holder", foreign.pass_on(self._answer_holder))
 
     async def restart(self, source: Source, caller: Caller, start: Start) -> None:
-        """Have a process go on; raises SsiError with the reason if it does not."""
+        """Restart a saved process; raises SsiError with the reason for a failure."""
         saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
         check_rights(saved, caller)
         check_machine(saved)
@@ -132,10 +132,10 @@ class Restarts:
         except ProcessLookupError as error:
             raise CannotMove("it has ended while it was restored") from error
 
-    # -- its PID ---------------------------------------------------------------------------------
+    # -- the PID ---------------------------------------------------------------------------------
 
     async def _check_free(self, saved: Saved) -> None:
-        """Raise CannotMove, with who has it, if its PID or one of its threads' is taken."""
+        """Raise CannotMove, naming the occupant, if the PID of the process or a thread is taken."""
         for pid in dict.fromkeys((saved.pid, *saved.threads)):
             if pid == saved.pid or Path(f"/proc/{pid}").exists():
                 await self._check_pid(pid)
@@ -148,9 +148,9 @@ class Restarts:
             raise CannotMove(f"PID {pid} is taken, by {whose!r} on node{node}", number=errno.EEXIST)
 
     async def _while_taken(self, pid: int) -> AsyncIterator[None]:
-        """Yield as long as what has just ended may have the PID; raises CannotMove if it is used.
+        """Yield while a process that just ended may have the PID; raises CannotMove if in use.
 
-        Until its parent has heard of the end, that is: `checkpoint -k` and a kill are over before.
+        The PID stays taken until the parent has waited; `checkpoint -k` and a kill return earlier.
         """
         until = time.monotonic() + ENDED_S
         yield
@@ -170,7 +170,7 @@ class Restarts:
 
     @contextlib.contextmanager
     def _expecting(self, restart: _Restart) -> Iterator[None]:
-        """Have the rest of this daemon know of it, and answer the plugin."""
+        """Make the process known to the rest of ssid, and answer the plugin."""
         if origin_of(restart.pid) != self._places.node:
             bodies = self._places.bodies
             restart.body = bodies.expect(secrets.token_hex(8), 0, 0, pinned=False)
@@ -187,7 +187,7 @@ class Restarts:
         with self._expecting(restart):
             try:
                 await self._places.tell_move(restart.pid)
-                # Its threads may have PIDs of any node.
+                # The threads may have PIDs of any node.
                 with any_pid(self._places.node, rewrite.find_highest(restart.folder)):
                     await self._start(restart, start)
                     await self._check_held(restart)
@@ -200,7 +200,7 @@ class Restarts:
             restart.reach(Stage.GOES_ON)
 
     async def _start(self, restart: _Restart, start: Start) -> None:
-        """Have it made and restored; raises CannotMove unless it is held in the end."""
+        """Create and restore the process; raises CannotMove unless the process ends up held."""
         failure = errno.EEXIST
         async for _ in self._while_taken(restart.pid):
             failure = await start(restart.pid, restart.folder.name)
@@ -220,7 +220,7 @@ class Restarts:
             child.close()
 
     async def _check_held(self, restart: _Restart) -> None:
-        """Raise CannotMove unless what is held has the rights and files that it may have."""
+        """Raise CannotMove unless the held process has only permitted rights and files."""
         check_process(restart.pid, restart.caller)
         if restart.caller.uids[1]:
             lower_limits(restart.pid, restart.caller.pid)
@@ -230,13 +230,13 @@ class Restarts:
         restart.saved.belongings.check_restored(now, others)
 
     async def _begin(self, restart: _Restart) -> None:
-        """It is about to go on: its PID is another node's to give, and has to be kept there."""
+        """Reserve a foreign PID on its home before the process runs."""
         body = restart.body
         if body is None:
             return
         home = origin_of(restart.pid)
         words = {"id": body.id, "pid": restart.pid, "uid": read_caller(restart.pid).uids[0]}
-        # Without that node, it will ask when it is there again.
+        # A home that is down asks after its return.
         with contextlib.suppress(NodeLost):
             async for _ in self._while_taken(restart.pid):
                 answer = await self._asking.ask(home, "ghost-hold", words)
@@ -250,7 +250,7 @@ class Restarts:
 
 def _raise_failure(pid: int, failure: int) -> None:
     reasons = {
-        # Of a group or a session, say, whose leader has ended.
+        # For example by a group or a session whose leader has ended.
         errno.EEXIST: f"PID {pid} is in use on this node",
         errno.EPERM: "it may get no new privileges here, which `restart` needs",
     }
@@ -259,7 +259,7 @@ def _raise_failure(pid: int, failure: int) -> None:
 
 
 def check_rights(saved: Saved, caller: Caller) -> None:
-    """Raise CannotMove if `caller` may not be what was saved."""
+    """Raise CannotMove if `caller` may not have the user and groups of the saved process."""
     if not caller.uids[1]:
         return
     user = caller.uids[1]
@@ -283,7 +283,7 @@ def check_process(pid: int, caller: Caller) -> None:
 
 
 def lower_limits(pid: int, parent: int) -> None:
-    """Have a process that is held not exceed the limits of another one; raises OSError."""
+    """Lower the limits of a held process to the limits of `parent`; raises OSError."""
     for number in range(LIMITS):
         most = resource.prlimit(parent, number)[1]
         own = resource.prlimit(pid, number)
@@ -300,7 +300,7 @@ def _as_limit(value: int) -> float:
 
 
 def check_machine(saved: Saved) -> None:
-    """Raise CannotMove if it may use what this node's processor cannot do."""
+    """Raise CannotMove if the saved process may use features that this processor lacks."""
     if missing := set(saved.processor) - set(read_processor()):
         words = " ".join(sorted(missing)[:5])
         raise CannotMove(f"this processor lacks what the one of node{saved.node} had: {words}")
@@ -309,11 +309,11 @@ def check_machine(saved: Saved) -> None:
 
 
 def _fit(restart: _Restart) -> None:
-    """Make the images fit for who restarts it; raises CannotMove."""
+    """Adapt the images to the caller of `restart`; raises CannotMove."""
     sizes = belongings.find_sizes(restart.saved.belongings)
     for entry in edit(restart.folder, "files.img"):
         for file in entry.inner(REGULAR):
-            # CRIU expects no other size: it may have grown since.
+            # CRIU accepts only the recorded size, and the file may have grown since.
             if file.has(SIZE) and (size := sizes.get(os.fsdecode(file.text(NAME)))) is not None:
                 file.set(SIZE, size)
     for process in edit(restart.folder, "pstree.img"):

@@ -24,14 +24,14 @@ from ssi.node.smallfiles import read_text, write_bytes
 
 _TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
 _SECCOMP = 11, 12
-"""Of both."""
+"""Fields of both the task and the thread."""
 _TASK_PENDING, _THREAD_PENDING = 10, 9
 _GENERAL = 2
 _AX, _DI, _ORIGINAL_AX, _IP = 11, 15, 16, 17
 
 FILE_TYPE, FILE_ID, REGULAR, EXTERNAL = 1, 2, 3, 15
 NAME, SIZE = 6, 8
-"""Of a regular file."""
+"""Fields of a regular file."""
 FD_ID, _FD_TYPE, FD = 1, 3, 4
 
 _PID, _GROUP, _SESSION = 1, 3, 4
@@ -52,7 +52,7 @@ _CALL_SIZE = 2
 
 
 class FileType(enum.IntEnum):
-    """Of file entries: those of which something is to be done here."""
+    """The types of file entries that need special handling."""
 
     REGULAR = 1
     PIPE = 2
@@ -71,7 +71,7 @@ _OWNER: Mapping[int, int] = {
     FileType.REGULAR: 5, FileType.PIPE: 4, FileType.TTY: 4, FileType.UNIX: 9,
 }  # fmt: skip
 _NOBODY = Fields.of(dict.fromkeys(range(1, 6), 0)).dump()
-"""Gets SIGIO."""
+"""An empty file owner: no process gets SIGIO."""
 _UNIX_FLAGS, _IS_ANOTHERS = 6, 1
 
 AGAIN = frozenset({
@@ -83,15 +83,16 @@ pause, nanosleep, accept, sendto, recvfrom, sendmsg, recvmsg, wait4, semop, msgs
 rt_sigtimedwait, futex, semtimedop, clock_nanosleep, epoll_wait, waitid, pselect6, ppoll,
 epoll_pwait, accept4, recvmmsg, sendmmsg, epoll_pwait2.
 
-If more than the freeze has interrupted one, the signal interrupts it anew (native/criu/waits.h)."""
+If a signal has interrupted a call besides the freeze, the signal interrupts the call again
+(native/criu/waits.h)."""
 
 
 SET_AT = "clocks"
-"""Beside the images: when the clocks in them were right (native/criu/preload.c)."""
+"""A file beside the images: the time at which their clocks were right (native/criu/preload.c)."""
 
 
 def list_files(folder: Path) -> dict[int, tuple[int, int]]:
-    """Return, for each descriptor, which file entry it is of, and that one's type."""
+    """Return the file entry of each descriptor, and the entry's type."""
     return {
         entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE))
         for path in folder.glob("fdinfo-*.img") for entry in Image(path).entries
@@ -99,7 +100,7 @@ def list_files(folder: Path) -> dict[int, tuple[int, int]]:
 
 
 def list_pending(folder: Path) -> list[int]:
-    """Return the signals that go along: those pending for the process, or its first thread."""
+    """Return the signals pending for the process or its first thread, which move along."""
     found = []
     for path in folder.glob("core-*.img"):
         for core in Image(path).entries:
@@ -112,7 +113,7 @@ def list_pending(folder: Path) -> list[int]:
 
 
 def add_child_signal(folder: Path, pid: int, uid: int, status: int) -> None:
-    """Have the process get a SIGCHLD for a child that has ended, unless it gets one anyway."""
+    """Queue a SIGCHLD for a child that has ended, unless a SIGCHLD is pending already."""
     if signal.SIGCHLD in list_pending(folder):
         return
     killed = os.WIFSIGNALED(status)
@@ -127,7 +128,7 @@ def add_child_signal(folder: Path, pid: int, uid: int, status: int) -> None:
 
 
 def find_highest(folder: Path) -> int:
-    """Return the highest PID of its threads."""
+    """Return the highest PID of the threads in the images."""
     return max(int(path.stem.removeprefix("core-")) for path in folder.glob("core-*.img"))
 
 
@@ -143,7 +144,7 @@ def make_external(folder: Path, entries: Collection[int]) -> None:
         entry.drop(_DETAILS[kind])
         entry.set(FILE_TYPE, FileType.EXTERNAL)
         entry.set(EXTERNAL, Fields.of({1: entry.number(FILE_ID), 5: owner}))
-    # What these were connected to.
+    # Drop the peers to which these sockets were connected.
     files.entries = [entry for entry in files.entries if not _is_anothers(entry)]
     files.save()
     for entry in edit(folder, "fdinfo-*.img"):
@@ -172,8 +173,8 @@ def _is_anothers(entry: Fields) -> bool:
 def free_terminals(folder: Path, fds: Collection[int]) -> list[tuple[int, int]]:
     """Have the plugin open these descriptors, which lead elsewhere when the process is restarted.
 
-    Returns file entries, and which descriptor each is. The standard ones get an entry each: they
-    may lead to different places next time.
+    Returns file entries, each with its descriptor. Each standard descriptor gets its own entry: the
+    three may lead to different places next time.
     """
     found = list_files(folder)
     make_external(folder, {found[fd][0] for fd in fds})
@@ -205,7 +206,7 @@ def free_process(pid: int, folder: Path) -> Clocks:
 
 
 def free_from_node(folder: Path) -> None:
-    """Remove what is of the node that the process leaves: its filter, and its interruptions."""
+    """Remove the source's traces from the images: its seccomp filter and its interruptions."""
     (folder / "seccomp.img").unlink(missing_ok=True)
     functions = waits.find_functions(folder)
     for path in folder.glob("core-*.img"):
@@ -222,14 +223,14 @@ def free_from_node(folder: Path) -> None:
 
 
 def _tick_at_once(timer: Fields) -> None:
-    """Have one that repeats, and whose last tick was not read, go on: CRIU takes it for stopped."""
+    """Rearm a repeating timer with an unread tick: CRIU takes such a timer for stopped."""
     first, interval = (7, 8), (9, 10)
     if any(map(timer.number, interval)) and not any(map(timer.number, first)):
         timer.set(first[1], 1)
 
 
 def note_advice(pid: int, folder: Path) -> None:
-    """Have the images say what is to be all zeros in its children (madvise): CRIU does not.
+    """Mark in the images the mappings that a fork wipes (madvise): CRIU does not.
 
     Random numbers come from such memory: parent and child would have the same.
     """
@@ -252,7 +253,7 @@ def _find_wiped(pid: int) -> Iterator[int]:
 
 
 def set_clocks(folder: Path, clocks: Clocks) -> None:
-    """Have its clocks go on from these."""
+    """Make the clocks of the process go on from `clocks`."""
     waits.arrive(folder, clocks)
     write_bytes(folder / SET_AT, b"%d" % time.time_ns())
     for entry in edit(folder, "timens-*.img"):
@@ -261,13 +262,13 @@ def set_clocks(folder: Path, clocks: Clocks) -> None:
 
 
 def lead_session(folder: Path) -> None:
-    """Have it lead a session and a group of its own: it finds no other where it comes to."""
+    """Make the process lead its own session and group: the target has no others to join."""
     for entry in edit(folder, "pstree.img"):
         join(entry, entry.number(_PID), entry.number(_PID))
 
 
 def join(entry: Fields, group: int, session: int) -> None:
-    """Have a process, as pstree.img has it, be in these."""
+    """Set the group and session of a process's entry in pstree.img."""
     entry.set(_GROUP, group)
     entry.set(_SESSION, session)
 

@@ -17,7 +17,7 @@ from ssi.node.smallfiles import read_text
 FOLDER = Path("/run/ssi/arrivals")
 
 AT_ONCE = 128 * 1024 * 1024
-"""CRIU takes so much out of the images before it gives back what it has taken."""
+"""CRIU reads so many bytes from the images before freeing them there."""
 
 SPARE = 16 * 1024 * 1024
 """For CRIU itself."""
@@ -25,7 +25,7 @@ SPARE = 16 * 1024 * 1024
 
 @contextlib.asynccontextmanager
 async def folder(name: str) -> AsyncIterator[Path]:
-    """Give a folder for the images of one process, as long as this lasts; as `make`."""
+    """Yield a folder for the images of one process, as `make` does; remove the folder at exit."""
     made = await make(name)
     try:
         yield made
@@ -37,7 +37,7 @@ async def make(name: str) -> Path:
     """Return a folder for the images of one process; raises OSError, SsiError."""
     FOLDER.mkdir(exist_ok=True)
     if not is_mounted(FOLDER):
-        # Of its own: what is mounted above is half as large as the memory at most.
+        # A separate tmpfs: the mount above holds at most half of the memory.
         await run("mount", "-t", "tmpfs", "-o", "mode=700,size=100%", "arrivals", os.fspath(FOLDER))
     folder = FOLDER / name
     folder.mkdir(mode=0o700)
@@ -45,9 +45,9 @@ async def make(name: str) -> Path:
 
 
 def needed(pages: int, *, lazy: bool = False) -> int:
-    """Return how many bytes a process takes that has so many pages, while it is restored.
+    """Return how many bytes the restore of a process with so many pages takes.
 
-    What comes later is not among the images.
+    Pages that a pager fetches later are not in the images.
     """
     size = pages * mmap.PAGESIZE
     return size + (0 if lazy else min(size, AT_ONCE)) + SPARE
@@ -56,11 +56,11 @@ def needed(pages: int, *, lazy: bool = False) -> int:
 def check(pages: int, promised: int = 0, *, lazy: bool = False) -> None:
     """Raise CannotMove if there is no room here for a process with so many pages.
 
-    As many as are `promised` are still to come for others.
+    `promised` is the number of pages still to come for other processes.
     """
     fields = dict(line.split(":") for line in read_text("/proc/meminfo").splitlines())
     available, swap = (int(fields[name].split()[0]) for name in ("MemAvailable", "SwapFree"))
-    # Swap is compressed memory: what goes there takes half of its size, say.
+    # Swap is compressed memory: a swapped page takes about half of its size.
     free = (available + swap // 2) * 1024 - promised * mmap.PAGESIZE
     if (wanted := needed(pages, lazy=lazy)) > free:
         mib = [each // 2**20 for each in (wanted, free)]

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The file of a process that was saved: two lines that say what it is, one that signs them, images.
+"""The file of a saved process: two header lines, a line with their signature, and the images.
 
     SSI checkpoint 1
     {"pid": ..., ...}
     HMAC-SHA256 of both lines, by a key that only root can read
     the images, one behind the other, in the order of the second line
 
-The second line has size and digest of each image. So what a cluster did not write itself it refuses
+The second line has size and digest of each image. So a cluster refuses a file of any other origin
 at the third line: a forged image could have CRIU, which is root, do anything.
 """
 
@@ -39,7 +39,7 @@ _SIGNED = 64
 
 
 class BadFile(SsiError):
-    """It is not what a cluster has written, or not whole."""
+    """The file was not written by this cluster, or is incomplete."""
 
     code = "bad-file"
     exit_status = 1
@@ -58,7 +58,7 @@ class Image:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Saved:
-    """What a file says of its process."""
+    """A file's description of its process."""
 
     pid: Pid
     threads: Sequence[Pid]
@@ -67,12 +67,12 @@ class Saved:
     gids: Sequence[Uid]
     groups: Sequence[Uid]
     node: Natural
-    """Where it ran."""
+    """The node on which the process ran."""
     time: Natural
-    """When it was saved, in seconds."""
+    """When the process was saved, in seconds."""
     kernel: str
     processor: Sequence[str]
-    """What its processor could do."""
+    """The feature flags of that node's processor."""
     pages: Natural
     clocks: Clocks
     terminals: Sequence[tuple[Natural, Natural]]
@@ -82,7 +82,7 @@ class Saved:
 
 
 def read_key(path: Path = KEY) -> bytes:
-    """Return the key that all nodes sign by; the first to need one makes it. Raises OSError."""
+    """Return the signing key of all nodes, creating the key at first use; raises OSError."""
     with contextlib.suppress(FileNotFoundError):
         return _check_key(path.read_bytes())
     path.parent.mkdir(mode=0o755, exist_ok=True)
@@ -93,7 +93,7 @@ def read_key(path: Path = KEY) -> bytes:
         file.flush()
         os.fsync(fd)
     try:
-        # Two nodes may do so at the same time: the first one's counts.
+        # Two nodes may create a key at the same time: the first key counts.
         with contextlib.suppress(FileExistsError):
             os.link(fresh, path)
     finally:
@@ -112,7 +112,7 @@ def _sign(key: bytes, lines: bytes) -> bytes:
 
 
 def digest_images(folder: Path) -> list[Image]:
-    """Return what is said of the images in a folder; raises OSError."""
+    """Return name, size and digest of each image in a folder; raises OSError."""
     found = []
     for path in sorted(folder.glob("*.img")):
         with path.open("rb") as file:
@@ -122,7 +122,7 @@ def digest_images(folder: Path) -> list[Image]:
 
 
 def render_head(saved: Saved, key: bytes) -> bytes:
-    """Return what comes before the images; raises BadFile if it would be too long."""
+    """Return the signed header of the file; raises BadFile if the header would be too long."""
     lines = MAGIC + wire.encode(saved)
     if len(lines) > MAX_HEADER:
         raise BadFile("it has more files and mappings than can be written down")
@@ -147,7 +147,7 @@ class Source:
         return data
 
     async def take_line(self, most: int) -> bytes:
-        """Return a line, or what there is without an end of one."""
+        """Return a line, or the available bytes if no newline comes."""
         line = bytearray()
         while len(line) < most:
             data = await self.take(most - len(line))
@@ -161,7 +161,7 @@ class Source:
 
 
 async def receive_head(source: Source, key: bytes) -> Saved:
-    """Return what a file says that this cluster has signed; raises BadFile."""
+    """Return the header of a file that this cluster has signed; raises BadFile."""
     if await source.take_line(len(MAGIC)) != MAGIC:
         raise BadFile("it is no process that was saved by `checkpoint`, or by another version")
     line = await source.take_line(MAX_HEADER)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that are saved: copied while they are held, and then going on as before.
 
-The node of the process dumps it, as for a move; the images come to the node of who asked, and from
-there to his command, which alone writes the file.
+The node of the process makes a dump, as for a move. The images go to the caller's node, and from
+there to the `checkpoint` command, which alone writes the file.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ from ssi.node.smallfiles import read_bytes, read_text, write_bytes
 logger = logging.getLogger(__name__)
 
 ANSWER_S = 600.0
-"""For who asked to have the file on disk, if the process is to wait for that."""
+"""The time for the caller to get the file onto the disk, if the process waits for the file."""
 
 _ABOUT = "about.img"
-"""What the process's node says of it, sent with the images."""
+"""The description of the process, which its node sends with the images."""
 
 _CAPABILITIES = ("CapInh", "CapPrm", "CapEff", "CapAmb")
 
@@ -60,7 +60,7 @@ _CAPABILITIES = ("CapInh", "CapPrm", "CapEff", "CapAmb")
 def check_owner(pid: int, caller: Caller) -> None:
     """Raise CannotMove unless `caller` may read the memory of a process, as for ptrace(2).
 
-    To be allowed to signal it is not enough: a program with its owner's rights may hold secrets.
+    The right to signal is not enough: a program with its owner's rights may hold secrets.
     """
     if not caller.uids[1]:
         return
@@ -85,20 +85,20 @@ def read_processor() -> list[str]:
 
 @dataclasses.dataclass(slots=True)
 class Taken:
-    """A process of which all is here that is to be written."""
+    """A process whose description and images have arrived here, ready to be written."""
 
     saved: Saved
     folder: Path
     stream: Stream
 
     async def end(self, *, kill: bool) -> None:
-        """It is written: have the process, if it is held, end or go on; raises SsiError."""
+        """Kill or release a held process after the file is written; raises SsiError."""
         await self.stream.send({"kill": kill})
         await self.stream.answer()
 
 
 class Saves(Inquiry):
-    """All of this node, and what keeps processes from being saved."""
+    """The saves of this node, and the obstacles to saving a process."""
 
     def __init__(
         self, foreign: Foreign, places: Places, dumps: Dumps, obstacles: Obstacles, ics: Ics
@@ -112,15 +112,15 @@ class Saves(Inquiry):
         ics.serve("save", self._answer_save)
 
     async def _find(self, pid: int) -> list[str]:
-        """Return what keeps a process of this node; raises ProcessLookupError, or CannotMove."""
+        """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove."""
         found = await self._obstacles.find(pid, to_leave=False)
         return found or await asyncio.to_thread(lambda: list(find_losses(pid)))
 
-    # -- for who asks ----------------------------------------------------------------------------
+    # -- on the caller's node --------------------------------------------------------------------
 
     @contextlib.asynccontextmanager
     async def take(self, pid: int, caller: Caller, *, hold: bool) -> AsyncIterator[Taken]:
-        """Have all of a process here; raises SsiError. If it is to be held, it is until the end."""
+        """Fetch the images of a process, with `hold` held until the end; raises SsiError."""
         node = await self._foreign.find(pid)
         if node is None:
             raise CannotMove(f"there is no process {pid}", number=errno.ESRCH)
@@ -132,7 +132,7 @@ class Saves(Inquiry):
             try:
                 await self._receive(stream, node, folder)
             except (OSError, ProtocolError) as error:
-                # Why there is nothing more, the other side knows best.
+                # The sending node knows best why the transfer has stopped.
                 await stream.answer()
                 raise CannotMove(f"node{node} does not send it: {error}") from error
             about = wire.decode(read_bytes(folder / _ABOUT))
@@ -152,7 +152,7 @@ class Saves(Inquiry):
         if await stream.receive() is None:
             raise ProtocolError("it has not come whole")
 
-    # -- for the process -------------------------------------------------------------------------
+    # -- on the node of the process --------------------------------------------------------------
 
     async def _answer_save(self, call: Call) -> Message:
         pid = wire.get_int(call.body, "pid", 1, MAX_PID)
@@ -199,8 +199,8 @@ class Saves(Inquiry):
             dump.decide(Answer(Verdict.KILL))
 
     def _describe(self, dump: Dump, caller: Caller) -> Saved:
-        """Return what is said of a process that is held, its images made fit for another time."""
-        # It may have run another program since.
+        """Return the description of a held process, and rewrite its images for a restart."""
+        # The process may have executed another program since the first check.
         check_owner(dump.pid, caller)
         sharing.check_held(dump.pid)
         about = read_caller(dump.pid)

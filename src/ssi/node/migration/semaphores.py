@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Semaphores that the kernel gives back when a process ends (SEM_UNDO): that stays with it."""
+"""Semaphore adjustments for the end of a process (SEM_UNDO), which stay in their kernel."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _GET_UNDO = 21  # image/kernel/patches/sem-undo-sums.patch
 
 
 def find_obstacles(pid: int) -> Iterator[str]:
-    """Yield what keeps a process of this node."""
+    """Yield the obstacles among the semaphores of a local process."""
     if (UNDOERS / str(pid)).exists():
         yield "it has semaphores of another node to give back when it ends (SEM_UNDO)"
     elif _has_list(pid) and any(map(_is_owed, _list_sets())):
@@ -30,7 +30,7 @@ def find_obstacles(pid: int) -> Iterator[str]:
 
 
 def _has_list(pid: int) -> bool:
-    """Tell whether it has ever used SEM_UNDO, or has had threads. init has not."""
+    """Tell whether a process has ever used SEM_UNDO, or has had threads. init has not."""
     return compare(pid, _INIT, _SAME_UNDO) > 0
 
 
@@ -42,7 +42,7 @@ def _list_sets() -> list[tuple[int, int]]:
 
 
 def _is_owed(one: tuple[int, int]) -> bool:
-    """Tell whether somebody has something of a set to give back."""
+    """Tell whether any process has a pending adjustment on a semaphore set."""
     identifier, count = one
     room = array.array("i", bytes(8 * min(count, MOST)))
     address, _ = room.buffer_info()

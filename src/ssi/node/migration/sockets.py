@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a process's sockets are connected to, as far as that keeps it where it is."""
+"""The peers of a process's sockets, as far as a peer is an obstacle."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _BY_FAMILY = 20
 _REQUEST_FLAG = 1
 _DUMP_FLAGS = 1 | 0x300
 _SHOW = 1 | 4 | 16
-"""Its name, its peer and its queues."""
+"""A socket's name, peer and queues."""
 _SHOW_PEER = 4
 _NAME, _PEER, _QUEUES, _HALVES = 0, 2, 4, 6
 _NO_COOKIE = 0xFFFFFFFF
@@ -41,13 +41,13 @@ _TABLES = {"TCP": "tcp", "TCPv6": "tcp6", "UDP": "udp", "UDPv6": "udp6"}
 
 
 def find_obstacle(path: Path, inode: int, own: Collection[int], *, to_leave: bool) -> str:
-    """Return why the socket with `inode`, which `path` leads to, cannot come along, "" if it can.
+    """Return why the socket with `inode`, which `path` leads to, cannot come along; or "".
 
-    `own` are the process's sockets; one that is only to be saved does not leave. Raises OSError.
+    `own` are the process's sockets; `to_leave` is false for a save. Raises OSError.
     """
     protocol = os.getxattr(path, "system.sockprotoname").rstrip(b"\0").decode()
     if protocol in _TABLES:
-        # What keeps one that leaves, ssi.node.connections knows.
+        # ssi.node.connections finds the obstacles of a process that leaves.
         return "" if to_leave else _describe_inet(protocol, inode)
     if protocol.startswith("UNIX"):
         return _describe_unix(inode, own, to_leave=to_leave)
@@ -79,7 +79,7 @@ def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
     if not socket_.is_half(own):
         return ""
     if not to_leave:
-        # Where its other end is gone nothing is lost but how that is told.
+        # If the other end is gone, only the way in which the socket reports that is lost.
         return "a Unix socket to another process" if socket_.peer or socket_.unread else ""
     if name := socket_.name or ask_unix(socket_.peer).name:
         return f"a Unix socket connected by the name {name}"
@@ -88,23 +88,23 @@ def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Socket:
-    """A Unix socket, as the kernel describes it; all zero for one that is gone."""
+    """The kernel's description of a Unix socket; all zero for a socket that is gone."""
 
     kind: int = 0
     state: int = 0
     peer: int = 0
     """The other end's inode, 0 if there is none."""
     left: bool = False
-    """Whether there was one that has been closed."""
+    """Whether the socket had another end that has been closed."""
     name: str = ""
     halves: int = 0
-    """Those that are shut, as shutdown() counts them."""
+    """The halves that are shut, as shutdown() counts them."""
     unread: int = 0
 
     def is_half(self, own: Collection[int]) -> bool:
-        """Tell whether its other end is none of these, or has left something to be read.
+        """Tell whether the other end is not in `own`, or has closed and left data to read.
 
-        That may be messages without bytes; and a socket of datagrams is told of its end by sending.
+        The data may be empty messages; and a datagram socket learns of the close by sending.
         """
         if self.peer:
             return self.peer not in own
@@ -112,7 +112,7 @@ class Socket:
 
 
 def find_clients(inode: int) -> set[int]:
-    """Return the Unix sockets of this node that are connected to the one with `inode`."""
+    """Return the Unix sockets of this node that are connected to the socket with `inode`."""
     peer = _NUMBER.pack(inode)
     return {told[_INODE] for told, more in _ask(0, _SHOW_PEER, _DUMP_FLAGS) if more[_PEER] == peer}
 
@@ -121,14 +121,14 @@ def name_owner(inodes: Collection[int]) -> str:
     """Return, in words, a process that has one of these sockets."""
     wanted = {f"socket:[{inode}]" for inode in inodes}
     for pid in sorted((int(name) for name in os.listdir("/proc") if name.isdigit()), reverse=True):
-        # What is connected for a process of another node is in the ramdisk.
+        # The program that connects for a process of another node runs in the ramdisk.
         if origin_of(pid) and any(name in wanted for _, name in list_open(pid)):
             return f"process {pid}"
     return "a process of another node"
 
 
 def _ask(inode: int, show: int, flags: int) -> Iterator[tuple[Sequence[int], Mapping[int, bytes]]]:
-    """Yield what the kernel tells of a Unix socket, or of all: its numbers and attributes."""
+    """Yield the kernel's numbers and attributes for one Unix socket, or for all."""
     asked = _ASKED.pack(
         socket.AF_UNIX, 0, 0, 0xFFFFFFFF, inode, show, _NO_COOKIE, _NO_COOKIE
     )  # fmt: skip
@@ -148,7 +148,7 @@ def _ask(inode: int, show: int, flags: int) -> Iterator[tuple[Sequence[int], Map
 
 
 def ask_unix(inode: int) -> Socket:
-    """Return what the kernel knows of the Unix socket with `inode`."""
+    """Return the kernel's description of the Unix socket with `inode`."""
     for told, more in _ask(inode, _SHOW, _REQUEST_FLAG):
         peer, unread = (int.from_bytes(more[key][:4], "little") for key in (_PEER, _QUEUES))
         return Socket(
@@ -160,7 +160,7 @@ def ask_unix(inode: int) -> Socket:
 
 
 def _read_name(data: bytes) -> str:
-    """Return the name of a socket; an abstract one begins with @."""
+    """Return the name of a socket; an abstract name begins with @."""
     path = data if data.startswith(b"\0") else data.rstrip(b"\0")
     return os.fsdecode(path).replace("\0", "@")
 

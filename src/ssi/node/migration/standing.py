@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where something stands for a process that comes: it becomes the process, or stays what it is.
+"""Restores an arriving process in the place of its ghost, remnant, placeholder or stand-in.
 
-That is its ghost at home, a remnant, a placeholder or a stand-in.
+That existing process becomes the restored process, or keeps its role if the restore fails.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ BACK_S = 3.0
 
 
 class Standing:
-    """All that stand on this node for processes that come."""
+    """The ghosts and stand-ins of this node that become arriving processes."""
 
     def __init__(self, places: Places, pagers: Pagers, locks: Locks) -> None:
         self._places = places
@@ -53,7 +53,7 @@ class Standing:
     # -- a ghost, a remnant or a placeholder -----------------------------------------------------
 
     async def restore(self, arrival: Arrival, ghost: Ghost) -> None:
-        """Have it become the process, held, or be again what it is; raises CannotMove."""
+        """Turn a ghost into the held process, or back on failure; raises CannotMove."""
         wishes = arrival.wishes
         if ghost.kind == Kind.GHOST and ghost.id != wishes.ghost:
             raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
@@ -68,7 +68,7 @@ class Standing:
         stander = Holder(ghost.pid)
         try:
             ghost.users.move(arrival.source, self._places.node, wishes.left)
-            # The descriptors of one that is held since this node was booted anew are lost.
+            # A ghost that only holds the PID since this node's reboot has lost its descriptors.
             if not ghost.held:
                 _duplicate(arrival.stood, wishes.files, ghost, stander)
             async with _holding_children(arrival):
@@ -86,14 +86,14 @@ class Standing:
                 came = self._ghosts.wait_back(was, stopped=was_stopped)
                 await wait_first([came, stander.ended.wait()])
             elif arrival.given_up:
-                # Its parent is to see that.
+                # The parent must see the process end.
                 stander.kill()
             raise criu.CannotMove(f"it cannot come home: {error}") from error
         finally:
             stander.close()
 
     async def hear(self, arrival: Arrival, question: Question, number: int) -> Answer:
-        """Answer what is to become the process, or has not."""
+        """Answer a ghost or stand-in that is to become the process, or has failed to."""
         stood = arrival.stood
         if question == Question.HOME and stood:
             return make_criu(arrival.program, arrival.folder)
@@ -104,7 +104,7 @@ class Standing:
         return Answer(Verdict.REFUSED)
 
     async def _give_back(self, arrival: Arrival, stood: Stood) -> Answer:
-        """Return how a process that is not restored is again what has stood for it."""
+        """Return the answer that turns an unrestored process back into its ghost or stand-in."""
         self._pagers.kill(arrival.move)
         ghost = stood.ghost
         if ghost:
@@ -126,7 +126,7 @@ class Standing:
     # -- a stand-in ------------------------------------------------------------------------------
 
     async def restore_for_stand_in(self, arrival: Arrival) -> None:
-        """Have one become the process, held, or be again what it is; raises CannotMove."""
+        """Turn a stand-in into the held process, or back on failure; raises CannotMove."""
         pid, wishes = arrival.pid, arrival.wishes
         group, session = wishes.group, wishes.session
         standing = self._places.stand_ins.find(pid)
@@ -165,7 +165,7 @@ class Standing:
             stander.close()
 
     async def _take_back(self, stand_in: StandIn, stander: Holder) -> None:
-        """Have a process that is not restored be the parent again of those below."""
+        """Make an unrestored process the stand-in above its children again."""
         try:
             await self._bodies.take_back(stand_in)
         except (OSError, SsiError) as error:
@@ -174,9 +174,9 @@ class Standing:
 
 
 async def _await_failure(arrival: Arrival, stander: Holder) -> None:
-    """Wait a moment for what CRIU's end is to a process that is not restored.
+    """Wait a moment for an unrestored process to react to CRIU's end.
 
-    To the process that may be a failure like others.
+    The process may treat that end like any other failure.
     """
     if arrival.restorer and arrival.restorer.ended.is_set():
         with contextlib.suppress(TimeoutError):
@@ -186,7 +186,7 @@ async def _await_failure(arrival: Arrival, stander: Holder) -> None:
 
 @contextlib.asynccontextmanager
 async def _holding_children(arrival: Arrival) -> AsyncIterator[None]:
-    """Hold those that it has here. It will hear of each that has ended, and was not waited for."""
+    """Hold the local children of the process; queue a SIGCHLD for children that are zombies."""
     children = list_children(arrival.pid)
     async with holding(children):
         for child in children:
@@ -197,7 +197,7 @@ async def _holding_children(arrival: Arrival) -> AsyncIterator[None]:
 
 
 def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Holder) -> None:
-    """Have the descriptors that the process, and others, use of a ghost's; raises OSError."""
+    """Duplicate the ghost's descriptors that this or other processes use; raises OSError."""
     wanted = {one.fd for one in files if one.is_of(ghost)}
     for fd in wanted.union(*ghost.users.others.values()):
         try:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keeps a process from moving because of its threads: CRIU would only say so after a while."""
+"""Obstacles among the threads of a process, which CRIU would report only after a while."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from ssi.node.waiting import wait_until
 
 LOST_FIRST = "its first thread has ended, and others run"
 VFORKS = frozenset({56, 58, 435})
-"""clone, vfork and clone3 of x86-64: only with the flag of vfork does one of them wait."""
+"""clone, vfork and clone3 of x86-64: these calls wait only with the flag of vfork."""
 WITHIN_S = 1.0
 """A program that starts another one by posix_spawn waits for less."""
 
 
 async def find_obstacles(pid: int) -> list[str]:
-    """Return what keeps process `pid` of this node, in words."""
+    """Return the obstacles among the threads of local process `pid`."""
     if has_lost_first(pid):
         return [LOST_FIRST]
     if not await wait_until(lambda: not _waits_in_vfork(pid), within_s=WITHIN_S):
@@ -37,7 +37,7 @@ def _list_states(pid: int) -> dict[int, str]:
 
 
 def has_lost_first(pid: int) -> bool:
-    """Tell whether only other threads of a process run than its first one."""
+    """Tell whether the first thread of a process has ended while other threads run."""
     states = _list_states(pid)
     return states.get(pid) == "Z" and any(state not in "ZX" for state in states.values())
 

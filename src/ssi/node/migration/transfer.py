@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a move sends: pages as CRIU has them, then the other images."""
+"""The data of a move: pages in CRIU's format, then the other images."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ T = TypeVar("T")
 
 def send_images(connection: socket.socket, folder: Path) -> None:
     """Send the images of a folder; raises OSError."""
-    # CRIU may have left it so that what is less than a frame waits.
+    # CRIU may have left the socket corked, so that data shorter than a frame waits.
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
-    # Most are of a few bytes: they go at once.
+    # Most images have a few bytes, and go in one write.
     small = b""
     for text in sorted(os.listdir(folder)):
         if not text.endswith(SUFFIX):
@@ -81,7 +81,7 @@ def _read(read: Callable[[int], bytes], size: int) -> bytes:
 def receive_all(
     connection: socket.socket, folder: Path, expected: int = 0, *, apart: bool = False
 ) -> Received:
-    """Write the pages and the other images that come into a folder; raises as these do."""
+    """Write the arriving pages and other images into a folder; raises OSError, ProtocolError."""
     received = pages.receive(connection, folder, expected, apart=apart)
     receive_images(connection, folder)
     return received
@@ -90,7 +90,7 @@ def receive_all(
 async def alone(
     connection: socket.socket, work: Callable[[socket.socket, Path], T], folder: Path
 ) -> T:
-    """Do what blocks by a thread of its own; whoever cancels it breaks the connection."""
+    """Run blocking `work` in a thread of its own; cancellation shuts the connection down."""
     connection.setblocking(True)
     with concurrent.futures.ThreadPoolExecutor(1, "move") as thread:
         try:

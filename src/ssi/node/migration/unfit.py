@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keeps a process because CRIU would lose it, or would fail over it in words of its own."""
+"""Obstacles from state that CRIU would lose, or would reject with a message of its own."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _KERNELS = 1 << 47
 
 
 def find_obstacles(pid: int) -> Iterator[str]:
-    """Return, in words, what keeps a process of this node; raises FileNotFoundError."""
+    """Yield such obstacles of a local process; raises FileNotFoundError."""
     targets = dict(list_open(pid))
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
@@ -78,7 +78,7 @@ def _is_link(kind: int, handle: bytes) -> bool:
     finally:
         os.close(root)
     if found < 0:
-        return False  # a file of another file system, or one that is gone
+        return False  # the file is on another file system, or is gone
     try:
         return stat.S_ISLNK(os.fstat(found).st_mode)
     finally:
@@ -90,7 +90,7 @@ def _find_in_epoll(pid: int, fd: int, targets: Mapping[int, str]) -> Iterator[st
     for polled in _POLLED.findall(_read_info(pid, fd)):
         slot = struct.pack("=3I", fd, int(polled), seen.count(polled))
         seen.append(polled)
-        # It is at its number, or has another one by now.
+        # The polled file still has its descriptor number, or has another number by now.
         likely = [one for one in (int(polled), *targets) if one in targets]
         if not any(_is_polled(pid, one, slot) for one in likely):
             yield (
@@ -133,5 +133,5 @@ def _has_guarded_pages(pid: int) -> bool:
             return bool(fcntl.ioctl(pages, _SCAN_PAGES, bytearray(asked)))
         except OSError as error:
             if error.errno in {errno.EINVAL, errno.ENOTTY}:
-                return False  # a kernel that has none
+                return False  # this kernel has no guarded pages
             raise

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node says of a process that it sends, besides the images."""
+"""The source's description of a moving process, sent besides the images."""
 
 from __future__ import annotations
 
@@ -18,58 +18,58 @@ from ssi.node.process.ghost import Ghost
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class File:
-    """What a descriptor of the remote device is to lead to."""
+    """The object to which a descriptor of the remote device is to lead."""
 
     entry: Natural
-    """CRIU's, for the open file."""
+    """CRIU's entry for the open file."""
     node: Natural
     ghost: str
-    """Who has it there: its ghost, or a remnant."""
+    """The id of the ghost or remnant that has the file on `node`."""
     fd: Natural
-    """Of that one."""
+    """The descriptor in that ghost or remnant."""
     flags: Natural
     process: Natural = 0
     """A handle that needs no ghost: a descriptor of a process. 0 for the others."""
     relay: bool = False
-    """It is a socket."""
+    """The file is a socket."""
     opened: Descriptor | None = None
-    """It is a file of the root, whose position others share."""
+    """Set for a file of the root whose position other processes share."""
 
     def is_of(self, ghost: Ghost) -> bool:
-        """Tell whether it leads to a descriptor of that ghost."""
+        """Tell whether the file leads to a descriptor of `ghost`."""
         return self.ghost == ghost.id and not self.process
 
     def dump(self) -> Message:
-        """Return it as a message, in which nothing is null."""
+        """Return the file as a message, in which nothing is null."""
         return {**dataclasses.asdict(self), "opened": self.opened or {}}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Wishes:
-    """All of it."""
+    """The whole description of a moving process."""
 
     pid: Pid
     home: Natural
-    """The node of its ghost."""
+    """The node of the ghost."""
     ghost: str
-    """What that is called."""
+    """The id of the ghost."""
     parent: Natural
-    """0 for one that is to have none."""
+    """0 for a process that is to have no parent."""
     ancestors: Sequence[Pid]
     group: Pid
     session: Natural
     tty: Natural
-    """Its terminal's number, 0 for none."""
+    """The number of the process's terminal, 0 for none."""
     devices: Natural
-    """The node whose /dev it has."""
+    """The node whose /dev the process uses."""
     pinned: bool
-    """Nobody moves it on."""
+    """The process may not move again."""
     files: Sequence[File]
     children: Sequence[Child]
     locks: Sequence[Lock]
-    """What it has locked."""
+    """The file locks of the process."""
     left: Sequence[Natural]
-    """Descriptors of what stands for it there that others use where it comes from."""
+    """Descriptors of the target's ghost or remnant that other processes on the source use."""
     clocks: Clocks
     sockets: Moving = NONE
-    """Of TCP and UDP."""
+    """The TCP and UDP sockets."""

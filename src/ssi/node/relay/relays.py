@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Sockets of processes here whose other ends stayed where they were made.
 
-Over here such a socket is one of a real pair. The porter has its other one, and carries the bytes
-(native/porter/relays.c). What is done at the far end its ghost or remnant does, as for any
+On this node such a socket is one end of a real pair. The porter has the other end, and carries the
+bytes (native/porter/relays.c). The ghost or remnant makes the calls at the far end, as for any
 descriptor that stayed.
 """
 
@@ -29,10 +29,10 @@ _TOLD = struct.Struct("=QQI32s")
 
 
 class State(enum.IntEnum):
-    """Of a relay."""
+    """The state of a relay."""
 
     RESTS = 1
-    """Its process does not run yet."""
+    """The relay's process does not run yet."""
     RUNS = 2
     FREEZES = 3
     FROZEN = 4
@@ -46,23 +46,23 @@ class Relay:
     inode: int
     """The process's end."""
     handle: int
-    """Of its far end; 0 if that is here as well."""
+    """The handle of the far end; 0 if the far end is on this node too."""
     state: State
     move: str
-    """For which it rests, or is frozen."""
+    """The move for which the relay rests or is frozen."""
 
 
 class Relays:
-    """Those of this node."""
+    """The relays of this node."""
 
     def __init__(self, porter: Porter, bodies: Bodies) -> None:
         self._porter = porter
         self._bodies = bodies
         self._tasks = Tasks()
         self._relays: dict[int, Relay] = {}
-        """All, by their numbers."""
+        """All relays, by their numbers."""
         self._made: dict[int, int] = {}
-        """Sockets of new ones."""
+        """The sockets of new relays."""
         porter.on_held[Kind.RELAY] = self._hear_held
         porter.on_close[Kind.RELAY] = self._hear_gone
 
@@ -86,7 +86,7 @@ class Relays:
     async def _do(
         self, operation: Operation, path: Path, fd: int, *, number: int = 0, handle: int = 0
     ) -> int:
-        """Have the porter do something with a file of state; return the result or raise OSError."""
+        """Have the porter run an operation on a state file; return the result or raise OSError."""
         wish = Frame(
             Type.CALL, Kind.RELAY, operation, end=number, result=handle, data=os.fsencode(path)
         )  # fmt: skip
@@ -100,7 +100,7 @@ class Relays:
     async def add(self, handle: int, far: int, path: Path, flags: int) -> int:
         """Return a socket that has the handle's far end, which `far` keeps open; raises OSError.
 
-        What goes along with it is in an image of a move; it rests until `begin`.
+        The image at `path` has the socket's state. The relay rests until `begin`.
         """
         number = await self._do(Operation.OPEN, path, far, handle=handle)
         fd = self._made.pop(number)
@@ -109,7 +109,7 @@ class Relays:
         return fd
 
     async def bring_home(self, fd: int, path: Path, flags: int) -> int:
-        """Return a socket for one whose real end `fd` is here, with what was on its way."""
+        """Return a socket with the bytes in transit, for a relay whose real end `fd` is here."""
         saved = Saved.read(path)
         inode = os.fstat(fd).st_ino
         if saved.is_empty:
@@ -127,9 +127,9 @@ class Relays:
     # -- processes that leave --------------------------------------------------------------------
 
     async def freeze(self, relay: Relay, path: Path, near: socket.socket, halves: int) -> None:
-        """Write what is on its way through a relay, and in its socket, into an image of a move.
+        """Write the bytes in transit in a relay and in its socket into an image of a move.
 
-        The socket's process does not run; it has shut these halves. Raises OSError.
+        The socket's process is frozen, and has shut these halves. Raises OSError.
         """
         relay.state, relay.move = State.FREEZES, path.parent.name
         await self._do(Operation.FREEZE, path, near.fileno(), number=relay.number)
@@ -139,26 +139,26 @@ class Relays:
         saved.write(path)
 
     async def settle(self, move: str, *, left: bool) -> None:
-        """Have those go on that were stopped for a move; or end, if their process has left."""
+        """Resume the relays that were frozen for a move, or close them if the process has left."""
         await self.wait_known()
         for relay in self._list(move, (State.FREEZES, State.FROZEN)):
             self._let(relay, goes_on=not left)
 
     async def begin(self, move: str, *, goes_on: bool) -> None:
-        """Have those go on that came with a move, or none of them be left."""
+        """Start the relays that came with a move, or close them all."""
         await self.wait_known()
         for relay in self._list(move, (State.RESTS,)):
             self._let(relay, goes_on=goes_on)
 
     async def settle_others(self, moves: Collection[str]) -> None:
-        """Settle what a daemon before this one has left of other moves than these."""
+        """Settle the relays that an earlier ssid has left from all moves but `moves`."""
         await self.wait_known()
         for relay in list(self._relays.values()):
             if relay.state != State.RUNS and relay.move not in moves:
                 self._let(relay, goes_on=relay.state != State.RESTS)
 
     def list_used(self, owner: Body) -> set[int]:
-        """Return what is used of an owner's descriptors."""
+        """Return the descriptors of `owner` that running relays use."""
         found = set()
         for relay in self._relays.values():
             if relay.handle and relay.state == State.RUNS:
@@ -171,7 +171,7 @@ class Relays:
         return [one for one in self._relays.values() if one.move == move and one.state in states]
 
     def _let(self, relay: Relay, *, goes_on: bool) -> None:
-        """Have bytes carried again; or forget one of which nobody is to hear that it is closed."""
+        """Resume a relay, or drop the relay without reporting a close to any process."""
         if goes_on:
             relay.state, relay.move = State.RUNS, ""
         operation = Operation.GO_ON if goes_on else Operation.CLOSE
@@ -180,6 +180,6 @@ class Relays:
 
 
 def _set_nonblock(fd: int, flags: int) -> None:
-    """Have it wait or not, as the socket did; what else it has of flags stays."""
+    """Copy O_NONBLOCK from `flags` to a descriptor, and keep its other flags."""
     others = fcntl.fcntl(fd, fcntl.F_GETFL) & ~os.O_NONBLOCK
     fcntl.fcntl(fd, fcntl.F_SETFL, others | flags & os.O_NONBLOCK)

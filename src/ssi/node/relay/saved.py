@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What goes along with a socket: who made it, which halves it has left, and bytes on their way.
+"""The state that moves with a socket: its creator, its open halves, and the bytes in transit.
 
 native/porter/relays.c has the file's layout, and native/messages.h how messages are among the
 bytes.
@@ -30,7 +30,7 @@ _PIECE = 1 << 22
 
 
 class Flag(enum.IntFlag):
-    """Of the halves."""
+    """The state of a socket's halves."""
 
     FAR_ENDED = 1
     NEAR_ENDED = 2
@@ -46,19 +46,19 @@ NONE = Flag(0)
 
 
 def pass_descriptors(fd: int, *, passes: bool) -> None:
-    """Have who sends descriptors to a socket succeed, or hear that they do not come; OSError."""
+    """Allow the sending of descriptors to a socket, or make the sending fail; raises OSError."""
     with socket.socket(fileno=os.dup(fd)) as one:
         one.setsockopt(socket.SOL_SOCKET, SO_PASSRIGHTS, int(passes))
 
 
 def path_of(folder: Path, entry: int) -> Path:
-    """Return where that of a file entry is, among the images of a move."""
+    """Return the path of a file entry's socket state among the images of a move."""
     return folder / f"relay-{entry}.img"
 
 
 @dataclasses.dataclass(slots=True)
 class Saved:
-    """Of one socket."""
+    """The state of one socket."""
 
     flags: Flag = NONE
     uid: int = 0
@@ -71,7 +71,7 @@ class Saved:
 
     @classmethod
     def of(cls, far: socket.socket, halves: int) -> Saved:
-        """Return that of a socket that stays where it is; `halves` as shutdown() counts them."""
+        """Return the state of a socket that stays here; `halves` as shutdown() counts them."""
         options = far.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         _, uid, gid = _CREDENTIALS.unpack(options)
         saved = cls(NONE, uid, gid, far.type)
@@ -82,7 +82,7 @@ class Saved:
 
     @classmethod
     def read(cls, path: Path) -> Saved:
-        """Read it; raises OSError, ProtocolError."""
+        """Read the state from a file; raises OSError, ProtocolError."""
         data = read_bytes(path)
         if len(data) < _HEAD.size:
             raise ProtocolError(f"{path.name} is no state of a socket")
@@ -94,15 +94,15 @@ class Saved:
         return cls(Flag(flags), uid, gid, type_, send_room, *carried)
 
     def write(self, path: Path) -> None:
-        """Write it; raises OSError."""
+        """Write the state to a file; raises OSError."""
         sizes = len(self.incoming), len(self.outgoing)
         head = _HEAD.pack(self.flags, self.uid, self.gid, self.type, self.send_room, *sizes)
         write_bytes(path, head + self.incoming + self.outgoing)
 
     def take(self, near: socket.socket, halves: int) -> None:
-        """Add what a socket has that was not read, and which halves of it are shut.
+        """Add the unread bytes and the shut halves of a socket.
 
-        Messages the porter has taken back already: only the first of them could be looked at.
+        The porter has already taken messages back: a peek would show only the first message.
         """
         if halves & RECEIVES and not self.flags & Flag.FAR_ENDED:
             self.flags |= Flag.IN_BROKEN
@@ -113,7 +113,7 @@ class Saved:
                 self.incoming = unread + self.incoming
 
     def take_settings(self, near: socket.socket, halves: int) -> None:
-        """Take what is its own: its buffer, and halves that its other end does not know of."""
+        """Note a socket's buffer size, and the shut halves that its other end does not know of."""
         self.send_room = near.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
         if self.has_datagrams:
             for half, flag in ((RECEIVES, Flag.SHUT_READS), (SENDS, Flag.SHUT_WRITES)):
@@ -129,7 +129,7 @@ class Saved:
 
     @property
     def has_datagrams(self) -> bool:
-        """Whether it is a socket that tells its other end nothing of its halves."""
+        """Whether the socket is of datagrams, and so tells its other end nothing of its halves."""
         return self.type == socket.SOCK_DGRAM
 
     @property
