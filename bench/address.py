@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Requests a second at the cluster address, beside an address of IPVS alone, and one server.
 
-Each request has a connection of its own. All take turns. Then the director is killed under load.
+Each request has a connection of its own. The variants take turns. Then the bench kills the director
+under load.
 """
 
 from __future__ import annotations
@@ -43,7 +44,8 @@ for _ in range(4):
     threading.Thread(target=answer).start()
 """
 
-# Asks for so many seconds; says how many have answered, how many have not, and the longest pause.
+# Sends requests for the given seconds; prints the counts of answers and of failures, and the
+# longest pause.
 ASK = """
 import json, socket, sys, threading, time
 address, port, seconds = sys.argv[1], int(sys.argv[2]), float(sys.argv[3])
@@ -69,7 +71,7 @@ longest = max((b - a for a, b in zip(times, times[1:])), default=seconds)
 print(json.dumps([len(answered) / seconds, len(failed), longest]))
 """
 
-# What a person does with ip and ipvsadm, on a node: NODE, DIRECTOR or not, servers.
+# Sets a node up as ip and ipvsadm would. Arguments: NODE, DIRECTOR or not, servers.
 BALANCE = f"""
 import sys
 sys.path.insert(0, "/usr/lib/ssi")
@@ -87,7 +89,7 @@ for server in servers:
 
 
 def balance_alone(cluster: Cluster, director: int) -> None:
-    """Have another address that no daemon looks after."""
+    """Set up a second address that no daemon manages."""
     for node in sorted(cluster.nodes(), key=lambda node: node == director):
         words = [str(node), str(int(node == director)), *map(str, SERVERS)]
         script = f"python3 - {' '.join(words)} <<'END'\n{BALANCE}\nEND"
@@ -103,7 +105,7 @@ def ask(cluster: Cluster, address: str, seconds: float) -> tuple[float, int, flo
 
 
 def kill_director(cluster: Cluster, director: int, seconds: float) -> tuple[int, float]:
-    """Do so under load; return how many requests have failed, and the longest pause."""
+    """Kill the director under load; return the count of failed requests and the longest pause."""
     client: subprocess.Popen[bytes] = cluster.start(
         CLIENT, "python3", "-c", ASK, CLUSTER_ADDRESS, str(PORT), str(seconds)
     )

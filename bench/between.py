@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node does to objects of another one, beside TCP between the same two nodes.
+"""Operations on another node's objects, beside TCP between the same two nodes.
 
 Calls are set against a round trip of 64 bytes, bytes against a file that `cat` writes into a
-connection. All take turns.
+connection. The variants take turns.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ COPIES = (
 )  # fmt: skip
 COMMANDS = ("true", "onnode 2 true")
 
-# Has the other end of each, on node 2.
+# Serves the other end of each object, on node 2.
 HOME = """
 import ctypes, os, signal, threading
 libc = ctypes.CDLL(None, use_errno=True)
@@ -104,7 +104,7 @@ while os.read(fifo, 1 << 20):
     pass
 """
 
-# A program writes the file into each, as a shell would have it.
+# A program writes the file into each object, as with a shell's redirection.
 COPY = """
 import json, os, socket, subprocess, sys, time
 big, found = "/root/between.big", {}
@@ -147,7 +147,7 @@ print(json.dumps(found))
 
 
 def measure(cluster: Cluster, times: int) -> dict[str, float]:
-    """Return what one round has found: seconds of calls and commands, MB/s of copies."""
+    """Return the figures of one round: seconds of calls and commands, MB/s of copies."""
     with cluster.start_python(2, HOME) as home:
         assert home.stdout
         home.stdout.readline()

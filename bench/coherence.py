@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What two processes do on shared files: on two nodes, and beside it both on one node.
+"""Two processes work on shared files: on two nodes, and for comparison on one node.
 
 Both sides take turns; the ratio is that of a round. After each game the files are checked: each
 move that a player counted must be in them, or the exit status is 1.
@@ -43,7 +43,7 @@ class Result(NamedTuple):
 
 
 class Check(NamedTuple):
-    """How a game's result is read, and what is wrong with it, given the players' moves."""
+    """The way to read a game's result and to check it against the players' moves."""
 
     read: tuple[str, ...]
     judge: Callable[[str, list[int]], str]
@@ -70,7 +70,7 @@ NUMBER = Check(("python3", "-c", f"print(open('{FOLDER}/number', 'rb').read().he
 
 
 class Game(NamedTuple):
-    """What is played, and how it is checked."""
+    """A game and its check."""
 
     name: str
     check: Check
@@ -106,7 +106,7 @@ def play(cluster: Cluster, game: str, nodes: tuple[int, int], seconds: float) ->
         pipe = subprocess.PIPE
         players.append(cluster.ssi.person.start(argv, stdin=pipe, stdout=pipe, stderr=pipe))
     for player in players:
-        assert player.stdout  # it was started with a pipe
+        assert player.stdout  # the player was started with a pipe
         if player.stdout.readline() != b"ready\n":
             _end(player)
     for player in players:

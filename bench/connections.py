@@ -3,7 +3,7 @@
 """The pause that a client sees when its server moves, beside the same move without a connection.
 
 The server moves between nodes 1 and 2, a client on node 3 asks all the time by the cluster's
-address, and one on node 1 by 127.0.0.1. The other program stands still as it sees that itself.
+address, and a client on node 1 by 127.0.0.1. The program without a connection times its own pause.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from support.talks import ADDRESSES
 PORT = 8000
 GOAL = 1.3
 
-# Answers each byte, if somebody connects. Says the longest time in which it did not run, at USR1.
+# Answers each byte of a client, if there is one. At USR1, prints its longest pause.
 SERVE = """
 import os, select, signal, socket, sys, time
 from pathlib import Path
@@ -57,7 +57,7 @@ while True:
     longest, last = max(longest, now - last), now
 """
 
-# Asks all the time; at each line of input it says the longest wait since the last one.
+# Sends requests nonstop; at each line of input, prints the longest wait since the previous line.
 ASK = """
 import select, socket, sys, time
 for _ in range(100):  # the director knows of the port after a second
@@ -82,7 +82,7 @@ while True:
 
 
 class Client:
-    """One that asks all the time."""
+    """A client that sends requests nonstop."""
 
     def __init__(self, cluster: Cluster, node: int, address: str) -> None:
         self.process: subprocess.Popen[bytes] = cluster.start(

@@ -2,9 +2,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A node dies while every node appends and fsyncs under flock: how long the others stand still.
 
-Each record that a writer has acknowledged must be in the file afterwards; the exit status is 1 when
-one is not. Counted is from the moment the host is asked to kill the node (`ssi rm`) to the end of a
-survivor's longest pause: until corosync misses the dead one, some writes still go through.
+Each record that a writer has acknowledged must be in the file afterwards; a missing record gives
+exit status 1. The time runs from the request to kill the node (`ssi rm`) to the end of a survivor's
+longest pause: until corosync misses the dead node, some writes still go through.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ AFTER = 50
 
 
 class Round(NamedTuple):
-    """What one crash cost."""
+    """The cost of one crash."""
 
     victim: int
     resumed_s: dict[int, float]

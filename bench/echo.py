@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A bare TCP echo between two nodes: what others are set against."""
+"""A bare TCP echo between two nodes: the baseline of other benches."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """FIFOs and pipes inside one node, in the SSI session and outside; a FIFO between nodes beside TCP.
 
-Outside is the ramdisk, which the filter and the daemon have nothing to do with. Between nodes, what
-node 1 writes is read on node 2, and the same over a plain TCP connection. All take turns.
+Outside is the ramdisk, which the filter and the daemon have nothing to do with. Between nodes, node
+1 writes and node 2 reads, by a FIFO and by a plain TCP connection. The variants take turns.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ def measure_inside(cluster: Cluster, mib: int, times: int, *, ramdisk: bool) -> 
 
 
 def copy(cluster: Cluster, reader: tuple[str, ...], writer: tuple[str, ...]) -> float:
-    """Run a script with its words on node 2, and another on node 1; return what that one prints."""
+    """Run `reader` on node 2 and `writer` on node 1; return the rate that the writer prints."""
     receiving = cluster.start_python(2, *reader)
     assert receiving.stdout
     receiving.stdout.readline()
@@ -173,7 +173,7 @@ def ask(cluster: Cluster, times: int) -> float:
 
 
 def print_inside(inside: list[list[float]], outside: list[list[float]]) -> None:
-    """Print what one node says of itself."""
+    """Print the figures measured inside one node."""
     print_row("inside one node", ["session", "outside", "ratio"])
     for at, kind in enumerate(KINDS):
         print_compared(kind, [each[at] for each in inside], [each[at] for each in outside])

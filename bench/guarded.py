@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What it costs to keep a node's users out of its kernel's memory (`ssi start --guarded`).
+"""The cost of keeping a node's users out of its kernel's memory (`ssi start --guarded`).
 
 Two clusters of one node do the same in turns: one as always, one guarded.
 """
@@ -19,7 +19,7 @@ from bench.setting import count_rounds, median_ratio, print_row, running
 
 from support.clusters import Cluster
 
-# Each several times, and the best counts: others use this machine, too.
+# Each workload runs several times, and the best time counts: the host has other load.
 WORK = """
 import mmap, os, subprocess, time
 def call():

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What an idle node costs the host: memory, two ways, and processor time.
+"""The cost of an idle node to the host: memory, measured in two ways, and processor time.
 
-PSS is what the kernel charges the processes of a node's group; MemAvailable is the whole host's, so
-what others do at the same time is in it. Both are read when they have come to rest.
+PSS is the memory that the kernel charges to the processes of a node's group. MemAvailable covers
+the whole host, so unrelated programs change it, too. The bench reads both once they are steady.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ SETTLES_WITHIN_S = 90
 
 
 class Reading(NamedTuple):
-    """What so many nodes cost."""
+    """The cost of a number of nodes."""
 
     nodes: int
     available: int
@@ -61,7 +61,7 @@ def sum_pss(pids: Iterable[int]) -> int:
         try:
             lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
         except OSError:
-            continue  # it has just ended
+            continue  # the process has just ended
         total += sum(int(line.split()[1]) * 1024 for line in lines if line.startswith("Pss:"))
     return total
 
@@ -112,13 +112,13 @@ def wait_settled(groups: Iterable[int]) -> None:
 
 
 def read_cluster(cluster: Cluster, seconds: float) -> Reading:
-    """Read what the cluster costs while it does nothing."""
+    """Measure the cost of the idle cluster."""
     groups = [node["pid"] for node in cluster.nodes().values()]
     own = find_own(cluster)
     wait_settled(groups)
     before = [sum_cpu(group_members(group)) for group in groups], sum_cpu(own)
     begin = time.monotonic()
-    time.sleep(seconds)  # what is measured
+    time.sleep(seconds)  # the measured interval
     passed = time.monotonic() - begin
     after = [sum_cpu(group_members(group)) for group in groups], sum_cpu(own)
     return Reading(
@@ -132,7 +132,7 @@ def read_cluster(cluster: Cluster, seconds: float) -> Reading:
 
 
 def show(readings: list[Reading], at_first: int, seconds: float) -> None:
-    """Print what a node costs, by how many there are."""
+    """Print the cost of a node for each cluster size."""
     print(f"one boot each; idle over {seconds:g} s; MiB, and per cent of one processor")
     print_row("nodes", (str(one.nodes) for one in readings))
     rows = {

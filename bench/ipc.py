@@ -4,7 +4,7 @@
 
 Outside is the ramdisk, which the filter and the daemon have nothing to do with. Between nodes, a
 process of node 1 uses objects of node 2, and the two ask each other by two queues, beside a plain
-TCP round trip. All take turns.
+TCP round trip. The variants take turns.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node dies with a program that keepalive runs: how long until it runs on another node.
+"""A node dies with a program of keepalive: the time until the program runs on another node.
 
-Counted is from the moment the host has confirmed the death to the program's first line. Half of the
-nodes that die are the init node, whose work another one has to take over as well. The clocks of
-virtual nodes are the host's.
+The time runs from the host's confirmation of the death to the program's first line. In half of the
+rounds the init node dies, and another node has to take over its work as well. The clocks of virtual
+nodes are the host's.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes are killed again and again under keepalive: no program is lost, and none runs twice.
 
-Each program takes a lock of the whole cluster for as long as it lives, and notes when another one
-has it. The exit status is 1 if one was lost or ran twice.
+Each program holds a clusterwide lock for as long as it lives, and notes when another instance has
+that lock. The exit status is 1 if a program was lost or ran twice.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def register(cluster: Cluster, path: str) -> None:
 
 
 def find_missing(cluster: Cluster, node: int) -> set[int]:
-    """Return the programs that do not run, by what `node` says and by the processes there are."""
+    """Return the programs that do not run, by the report of `node` and by the process list."""
     listing = json.loads(cluster.run(node, "spawndaemon", "-L", "-v", "machine", "processes"))
     runs = {int(slot["args"][0]) for slot in listing if slot["state"] == "ok"}
     names = cluster.run(node, "sh", "-c", "ps -eo args | grep ^kept- || true").splitlines()
@@ -54,7 +54,7 @@ def find_missing(cluster: Cluster, node: int) -> set[int]:
 
 
 def wait_running(cluster: Cluster, node: int) -> tuple[float, set[int]]:
-    """Wait until all run; return how long that took, and what is missing at the end."""
+    """Wait until all programs run; return the time taken and the programs still missing."""
     begin = time.monotonic()
     while missing := find_missing(cluster, node):
         if time.monotonic() - begin > WITHIN_S:

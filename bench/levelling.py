@@ -2,11 +2,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Makespans and slowdowns of jobs on simulated nodes, by the code that levels real ones.
 
-What is simulated is the processors, the memory and the time that passes; the loads go round by
-ssi.node.leveller.gossip, and ssi.node.leveller.choice decides. Beside it: one that knows all loads
-at once and moves for nothing (best), jobs dealt out in turn (round robin), and none moved at all.
-least is what nobody can go below, as all work is there: that would take jobs that change places all
-the time.
+The bench simulates processors, memory and time; ssi.node.leveller.gossip spreads the loads, and
+ssi.node.leveller.choice decides. The baselines are a leveller that knows all loads at once and
+moves jobs at no cost (best), jobs dealt out in turn (round robin), and no moves at all. "least" is
+the lower bound that the total work sets: to reach it, jobs would have to change places all the
+time.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ STREAM_S = 1000.0
 
 @dataclasses.dataclass(slots=True)
 class Task:
-    """A job, as the simulation has it."""
+    """A simulated job."""
 
     pid: int
     work_s: float
@@ -54,7 +54,7 @@ class Task:
     moves: int = 0
 
     def describe(self, now_s: float) -> Job:
-        """Return it as the leveller sees it."""
+        """Return the job as the leveller sees it."""
         return Job(
             self.pid, 1.0, self.ran_s, now_s - self.came_s, self.memory_mib,
             has_moved=self.moves > 0,
@@ -71,11 +71,11 @@ class Cluster:
         self.done: list[Task] = []
 
     def load(self, node: int) -> Load:
-        """Return what a node has to do."""
+        """Return the load of a node."""
         return self.nodes[node].load()
 
     def move(self, task: Task, node: int, pause_s: float) -> None:
-        """Have a job go on on another node."""
+        """Move a job to another node."""
         self.nodes[task.node].tasks.remove(task)
         self.nodes[node].tasks.append(task)
         task.node, task.came_s, task.paused_s = node, self.now_s, pause_s
@@ -98,7 +98,7 @@ class Cluster:
 
 
 class Node:
-    """One of them."""
+    """A simulated node."""
 
     def __init__(self, number: int, speed: float) -> None:
         self.speed = speed
@@ -106,23 +106,23 @@ class Node:
         self.gossip = Gossip(number)
 
     def load(self) -> Load:
-        """Return what it has to do."""
+        """Return the node's load."""
         used = sum(task.memory_mib for task in self.tasks)
         return Load(float(len(self.tasks)), 1, self.speed, MEMORY_MIB, max(0, MEMORY_MIB - used))
 
     def lasting(self, now_s: float) -> Load:
-        """Return the same without what has just begun."""
+        """Return the node's load without the jobs that have just arrived."""
         return self.load().add(-sum(now_s - task.came_s < choice.YOUNG_S for task in self.tasks))
 
     def work(self, now_s: float) -> list[Task]:
-        """Work for a step; return who is done."""
+        """Work for a step; return the finished jobs."""
         running = [task for task in self.tasks if task.paused_s <= 0]
         cost = self.load().cost
         for task in self.tasks:
             if task.paused_s > 0:
                 task.paused_s -= STEP_S
             else:
-                # Who is on the way uses no processor.
+                # A moving job uses no processor.
                 task.ran_s += STEP_S / cost * len(self.tasks) / len(running)
         ended = [task for task in running if task.ran_s >= task.work_s]
         for task in ended:
@@ -132,7 +132,7 @@ class Node:
 
 
 def level(cluster: Cluster) -> None:
-    """Have each node do what its daemon does in a second."""
+    """Run one second of each node's leveller."""
     members = list(cluster.nodes)
     for number, node in cluster.nodes.items():
         node.gossip.put(number, node.load(), cluster.now_s)
@@ -164,33 +164,33 @@ def improve(cluster: Cluster, number: int, node: Node) -> bool:
 
 
 def level_at_once(cluster: Cluster) -> None:
-    """Do what one would who knows all, and for whom moves cost nothing."""
+    """Level with full knowledge of all loads, and with moves that cost nothing."""
     while True:
         costs = {number: (node.load().cost, number) for number, node in cluster.nodes.items()}
         worst = cluster.nodes[max(costs, key=lambda number: costs[number])]
         best = min(cluster.nodes, key=lambda number: cluster.load(number).add(1.0, 10).cost)
         if cluster.load(best).add(1.0, 10).cost >= worst.load().cost or not worst.tasks:
             return
-        # Who has most to do.
+        # Move the job with the most work left.
         cluster.move(max(worst.tasks, key=lambda task: task.work_s - task.ran_s), best, 0.0)
 
 
 def stay(_: Cluster) -> None:
-    """Move nobody."""
+    """Move no job."""
 
 
 def place_first(_: Cluster, __: Task) -> int:
-    """Begin on the node where the user is."""
+    """Start a job on the user's node."""
     return 1
 
 
 def place_in_turn(cluster: Cluster, task: Task) -> int:
-    """Deal them out."""
+    """Deal the jobs out in turn."""
     return task.pid % len(cluster.nodes) + 1
 
 
 def place_best(cluster: Cluster, task: Task) -> int:
-    """Begin where it costs least, by what node 1 knows."""
+    """Start a job on the node with the lowest cost, as far as node 1 knows."""
     first = cluster.nodes[1]
     known = first.gossip.list_fresh(cluster.nodes, cluster.now_s)
     loads = {node: news.load for node, news in known.items()} | {1: first.load()}

@@ -2,9 +2,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Memory and semaphores that processes share: in and outside the SSI session, and between nodes.
 
-Outside is the ramdisk, where /dev/shm is a tmpfs and nobody hears of a wake. Between nodes two
-players take turns, each waiting for a semaphore of his own; two others look at a word of a System V
-segment until it is their turn; beside it a TCP echo. All take turns.
+Outside is the ramdisk, where /dev/shm is a tmpfs and no wake is passed on. Between nodes two
+players take turns, each waiting for its own semaphore; two other players poll a word of a System V
+segment for their turn. The baseline is a TCP echo. The variants take turns.
 """
 
 from __future__ import annotations

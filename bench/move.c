@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * move MEBIBYTES FILE: what is moved. Holds so much memory, wakes each millisecond, and appends to FILE, when
- * it is ready and for each SIGUSR1, the longest time in which it did not run since the line before, in seconds.
+ * move MEBIBYTES FILE: the process that the bench moves. Holds that much memory and wakes each
+ * millisecond. When ready, and at each SIGUSR1, appends to FILE its longest pause since the
+ * previous line, in seconds.
  */
 #define _GNU_SOURCE
 #include <signal.h>

@@ -2,11 +2,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Moves of a process between two nodes, beside CRIU alone on one node and a plain TCP copy.
 
-For each size: a move as `migrate` makes it, the time in which the process does not run, as it sees
-that itself, and `criu dump` + `criu restore` of the same program on node 1, with images in memory
-and with the options of a move. The memory of a large process follows it; so each is also moved with
-`migrate -w`, which has it wait for that. The page rate is what node 2's daemon notes of such a
-move. All take turns.
+For each size the bench times a move by `migrate`, the pause that the process itself sees, and `criu
+dump` + `criu restore` of the same program on node 1, with images in memory and with the options of
+a move. The memory of a large process follows later, so each process is also moved with `migrate
+-w`, which makes the process wait for its memory. Node 2's daemon logs the page rate of such a move.
+The variants take turns.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ while not told.exists() or not told.read_text():
 print(process.pid)
 """
 
-# Says how long it took to go to node 2, and home, with all memory at once and then without, and how
-# long the process stood still.
+# Prints the time of a move to node 2 and of a move home, with all memory at once and then without,
+# and how long the process stood still.
 MOVE = """
 import json, os, signal, subprocess, sys, time
 from pathlib import Path
@@ -107,7 +107,7 @@ shutil.rmtree(folder)
 print(took)
 """
 
-# What comes is thrown away, or put into memory that has been used before.
+# The receiver discards the data, or stores it in memory that has been used before.
 RECEIVE = """
 import socket, sys
 server = socket.create_server(("192.168.50.2", 333))
@@ -145,7 +145,7 @@ Figures = dict[str, list[float]]
 
 
 def in_ramdisk(cluster: Cluster, script: str, argument: object) -> str:
-    """Run Python in node 1's ramdisk; return what it printed."""
+    """Run Python in node 1's ramdisk; return the output."""
     words = ["exec", "-c", str(cluster.number), "--ramdisk", "1", "--", "python3", "-c", script]
     return cluster.ssi(*words, json.dumps(argument))
 
@@ -160,7 +160,7 @@ def install(cluster: Cluster) -> None:
 
 
 def start(cluster: Cluster, mib: int, name: str) -> tuple[int, str]:
-    """Start it on node 1; return its PID, and the file in which it says how it fares."""
+    """Start the program on node 1; return its PID and its report file."""
     told = f"/var/tmp/{name}-{mib}"
     return int(cluster.python(1, START, PROGRAM, str(mib), told)), told
 
@@ -177,7 +177,7 @@ def measure_bare(cluster: Cluster, pid: int) -> float:
 def read_rates(cluster: Cluster) -> tuple[float, float]:
     """Return how fast the last pages came that went to node 2, in MB/s.
 
-    From the first page on, and with the time in which the dump reads what there is.
+    One rate counts from the first page on; the other includes the time the dump takes to read.
     """
     said = cluster.ssi("logs", "-c", str(cluster.number), "-n", "400", "2")
     found = re.findall(r"(\d+) pages in ([\d.]+) s, the first after ([\d.]+) s", said)
@@ -231,7 +231,7 @@ def main() -> int:
         receiver = cluster.start_python(2, RECEIVE, str(COPIED_MIB))
         assert receiver.stdout
         receiver.stdout.readline()
-        # What CRIU finds out about a kernel is known after the first move.
+        # CRIU probes a kernel's features only at the first move.
         run_round(cluster, 0)
         for number in range(args.rounds):
             for mib in sizes:

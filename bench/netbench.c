@@ -2,8 +2,8 @@
 /*
  * netbench: the whole userland of the two nodes that bench/network.py boots; runs as /init.
  *
- * The environment (the kernel puts what it does not know of its command line there) says: node, peer
- * (0: serve), mtu, seconds. The peer of a server measures bytes/s of one TCP stream, then the round
+ * The environment (where the kernel puts unknown words of its command line) gives: node, peer (0:
+ * serve), mtu, seconds. The peer of a server measures bytes/s of one TCP stream, then the round
  * trip of 64 bytes, and prints `RESULT bytes_per_s us_a_round_trip`.
  */
 #define _GNU_SOURCE
@@ -114,7 +114,7 @@ static void set_no_delay(int fd)
 		stop("TCP_NODELAY");
 }
 
-/* The first byte says what is wanted: 'S', swallow until the end, then say so; or 'E', echo. */
+/* The first byte selects the service: 'S', discard until the end, then confirm; 'E', echo. */
 static void serve_one(int fd)
 {
 	ssize_t got;

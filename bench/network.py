@@ -2,9 +2,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Our switch against a kernel bridge with taps: bytes/s and round trip between two UML nodes.
 
-The two sides take turns, because a machine's speed changes by the minute; what counts is the ratio
-of a round. The bridge is measured twice: as taps usually are (frames of 1500 bytes, segmentation
-offload) and with frames as large as ours. It lives in a network namespace of its own.
+The two sides take turns, because a machine's speed changes by the minute; only the ratio within a
+round counts. The bridge is measured twice: as taps usually are (frames of 1500 bytes, segmentation
+offload) and with frames as large as ours. The bridge has a network namespace of its own.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ TARGET = 0.8
 
 
 class Figures(NamedTuple):
-    """What one boot of two nodes measured."""
+    """The figures from one boot of two nodes."""
 
     bytes_per_s: float
     round_trip_us: float
 
 
 class Bench(NamedTuple):
-    """What all boots have in common."""
+    """The settings that all boots share."""
 
     kernel: Path
     initrd: Path
@@ -73,7 +73,7 @@ def make_initrd(folder: Path) -> Path:
     archive = folder / "initrd"
     archive.write_bytes(
         cpio_entry("dev", 0o040755)
-        # The kernel opens it as standard output of /init.
+        # The kernel opens the console as standard output of /init.
         + cpio_entry("dev/console", 0o020600, device=(5, 1))
         + cpio_entry("init", 0o100755, program.read_bytes())
         + cpio_entry("TRAILER!!!", 0)
@@ -121,7 +121,7 @@ async def running_node(
 
 async def wait_word(process: asyncio.subprocess.Process, word: str) -> list[str]:
     """Return the words of the line that begins with `word`."""
-    assert process.stdout  # it was opened with a pipe
+    assert process.stdout  # the process was started with a pipe
     seen = []
     async with asyncio.timeout(NODE_DEADLINE_S):
         while line := (await process.stdout.readline()).decode(errors="replace"):
@@ -132,7 +132,7 @@ async def wait_word(process: asyncio.subprocess.Process, word: str) -> list[str]
 
 
 async def figures(client: asyncio.subprocess.Process) -> Figures:
-    """Return what the measuring node prints."""
+    """Return the figures that the measuring node prints."""
     _, bytes_per_s, round_trip_us = await wait_word(client, "RESULT")
     return Figures(float(bytes_per_s), float(round_trip_us))
 
@@ -198,7 +198,7 @@ def bridge() -> Iterator[list[str] | None]:
         stdout=subprocess.PIPE, start_new_session=True,
     ) as holder:  # fmt: skip
         try:
-            assert holder.stdout  # it was opened with a pipe
+            assert holder.stdout  # the process was started with a pipe
             if holder.stdout.readline() == b"ready\n":
                 enter = ["nsenter", f"--target={holder.pid}", "--user", "--net"]
                 yield [*enter, "--preserve-credentials"]
@@ -241,7 +241,7 @@ async def run_rounds(bench: Bench, rounds: int, prefix: Sequence[str] | None) ->
 
 
 def main() -> int:
-    """Return 0 when the switch carries at least TARGET of what the bridge does."""
+    """Return 0 when the switch reaches at least TARGET of the bridge's throughput."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--kernel", type=Path, help="a UML kernel (default: the one built)")
     parser.add_argument("--rounds", type=int, default=7)

@@ -3,8 +3,8 @@
 """inotify between nodes: how long a notice takes, and what a watched folder costs its writers.
 
 For the delay two players take turns: each creates a file when it hears of the other's file. For the
-cost node 2 creates, writes and removes files in a folder that nobody watches, that a process of
-node 2 watches, or that one of node 1 watches. All take turns.
+cost node 2 creates, writes and removes files in a folder that is unwatched, watched on node 2, or
+watched on node 1. The variants take turns.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def play(cluster: Cluster, nodes: tuple[int, int], times: int) -> float:
 
 
 def write(cluster: Cluster, watching: int | None, files: int) -> float:
-    """Return what a file costs on node 2 while node `watching` watches its folder, in us."""
+    """Return the time per file on node 2 while node `watching` watches the folder, in us."""
     cluster.run(2, "mkdir", FOLDER)
     watcher = cluster.start_python(watching, DRAIN, FOLDER) if watching else None
     if watcher:
@@ -115,7 +115,7 @@ def main() -> int:
         for number in count_rounds(args.rounds):
             delays["one node"].append(play(cluster, (1, 1), args.times))
             delays["two nodes"].append(play(cluster, (1, 2), args.times))
-            # The first after a pause pays for it, so each is the first in its turn.
+            # The first run after a pause is slower, so the variants take turns at being first.
             for turn in range(len(WATCHERS)):
                 name, watching = WATCHERS[(number + turn) % len(WATCHERS)]
                 costs[name].append(write(cluster, watching, args.files))

@@ -51,7 +51,7 @@ ssh-keygen -q -A
 
 
 def set_up_ssh(cluster: Cluster) -> None:
-    """Have node 2 serve ssh, and node 1 know it."""
+    """Start an ssh server on node 2, and make the server known to node 1."""
     cluster.run(2, "sh", "-ec", SET_UP)
     cluster.run(1, SSH[0], "-o", "StrictHostKeyChecking=accept-new", *SSH[1:], "true")
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What bench/coherence.py runs in the nodes: ``players.py GAME ME SECONDS``, two at a time.
+"""The players of bench/coherence.py: ``players.py GAME ME SECONDS``, two at a time in the nodes.
 
-Says "ready", waits for a line, plays for that long, and prints the number of its moves. Both play
-on files beside this one, in a shared folder; nothing else connects them.
+A player prints "ready", waits for a line, plays for SECONDS, and prints the number of its moves.
+Both players use files beside this script, in a shared folder; nothing else connects them.
 """
 
 from __future__ import annotations

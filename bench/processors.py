@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What it is worth that a node keeps to one processor of the host.
+"""The gain from binding each node to one processor of the host.
 
-The same cluster begins programs, with each node on a processor of its own and with nodes that go
-wherever the host's scheduler has them. Both take turns.
+The same cluster starts programs, with each node on a processor of its own and with nodes that the
+host's scheduler places freely. The two variants take turns.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from support.clusters import Cluster
 
 NODES = (1, 2, 3)
 
-# Waits for its end with so many children.
+# Starts the given number of children, and waits for the end of its input.
 CROWD = """
 import subprocess, sys
 crowd = [subprocess.Popen(["sleep", "3600"]) for _ in range(int(sys.argv[1]))]
@@ -64,7 +64,7 @@ def crowd(cluster: Cluster, node: int, count: int) -> Iterator[None]:
 
 
 def measure(cluster: Cluster, times: int, *, own: bool) -> Sequence[float]:
-    """Return milliseconds of a ps in node 1, those of the first, and how many it showed."""
+    """Return the milliseconds of a ps in node 1 and of the first ps, and the process count."""
     words = ["python3", "-c", TIME]
     if own:
         words = ["unshare", "-m", "sh", "-c", OWN, TIME]
@@ -86,7 +86,7 @@ def main() -> int:
                     stack.enter_context(crowd(cluster, node, args.processes // 3))
                 figures["cluster"].append(measure(cluster, args.times, own=False))
                 alone = measure(cluster, 1, own=True)[2]
-            # As many as the cluster has shown, on one node.
+            # Run as many processes on one node as the cluster has shown.
             more = round(figures["cluster"][-1][2] - alone) + args.processes // 3
             with crowd(cluster, 1, more):
                 figures["own"].append(measure(cluster, args.times, own=True))

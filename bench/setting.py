@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the benches share: `ssi` as its user runs it, clusters of their own, medians.
+"""Shared code of the benches: `ssi` as its user runs it, clusters of their own, medians.
 
-A bench takes a cluster number nobody uses and leaves nothing behind, also when it is interrupted.
+A bench takes an unused cluster number and leaves nothing behind, also when it is interrupted.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ NO_WINDOWS = ("--console", "none")
 
 
 class Ourselves(Person):
-    """Whoever runs the bench, with the folders he has."""
+    """The user who runs the bench, with that user's folders."""
 
     def __init__(self) -> None:
         super().__init__(Path.home(), TOP, None)
 
     @property
     def environment(self) -> dict[str, str]:
-        """Ours, with this checkout's `ssi`."""
+        """The bench's environment, with this checkout's `ssi`."""
         return {**os.environ, "PATH": f"{TOP}/bin:{os.environ['PATH']}"}
 
 
 def find_images() -> Images:
-    """Return what `ssi build all` made; ends the bench when that was not done."""
+    """Return the images of `ssi build all`; end the bench if they are missing."""
     built = find_artifacts()
     if not (built.kernel and built.ramdisk and built.root):
         raise SystemExit("kernel, ramdisk or root is missing: run `ssi build all` first")
@@ -48,11 +48,11 @@ def find_images() -> Images:
 
 @contextlib.contextmanager
 def running(count: int, *words: str) -> Iterator[Cluster]:
-    """Run a cluster of `count` nodes of one's own; afterwards nothing of it is left.
+    """Run a private cluster of `count` nodes, and remove it completely afterwards.
 
-    `words` are further ones for `ssi start`.
+    `words` are further arguments for `ssi start`.
     """
-    # Asked to end, we end what we started, as with Ctrl-C.
+    # The bench cleans up at SIGTERM as at Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     person = Ourselves()
     try:
@@ -63,12 +63,12 @@ def running(count: int, *words: str) -> Iterator[Cluster]:
 
 
 def place_of(cluster: Cluster) -> ClusterPlace:
-    """Return where the cluster's things are."""
+    """Return the place of the cluster's files."""
     return ClusterPlace(cluster.number)
 
 
 def median_ratio(above: Sequence[float], below: Sequence[float]) -> float:
-    """Return the median of the rounds' ratios: the speed of the machine is not in it."""
+    """Return the median of the rounds' ratios, which is independent of the machine's speed."""
     return statistics.median(a / b for a, b in zip(above, below, strict=True))
 
 

@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Jobs on two real nodes: how long all of them take, with the load leveller and in other ways.
 
-best: what no arrangement can go below, all work divided by the nodes, or the longest job. Each way
-has the same jobs, and the ways take turns. At the end, what levelling costs two idle nodes.
+best: the lower bound, which is all work divided by the nodes, or the longest job. Each way has the
+same jobs, and the ways take turns. The last figure is the cost of levelling on two idle nodes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
 NODES = 2
 WAYS = ("leveller", "round robin", "none")
 
-# So many rounds: the processor time of a process that has moved begins anew.
+# A job counts rounds, because a move resets the processor time of a process.
 JOB = """
 import sys
 for _ in range(int(sys.argv[1])):
@@ -55,7 +55,7 @@ assert not any(job.wait() for job in jobs)
 print(time.monotonic() - begin)
 """
 
-# Of the daemon, in ticks.
+# The daemon's processor time, in ticks.
 SPENT = f"{FIND_DAEMON} set -- $(cat /proc/$daemon/stat); echo $((${{14}} + ${{15}}))"
 
 
@@ -84,7 +84,7 @@ def read_spent(cluster: Cluster) -> int:
 
 
 def show_idle(cluster: Cluster, seconds: int) -> None:
-    """Print what the daemons need while nobody does anything."""
+    """Print the daemons' processor use on an idle cluster."""
     before = read_spent(cluster)
     cluster.run(1, "sleep", str(seconds))
     spent = read_spent(cluster) - before

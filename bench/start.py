@@ -3,8 +3,8 @@
 """Seconds from `ssi start N` until all is up, and until every console has a login prompt.
 
 Compared with one bare UML kernel that mounts a copy of the same root alone and runs the same getty.
-All take turns, because a machine's speed changes by the minute; what counts is the ratio of a
-round. Each cluster has its root already: the copy that the first start makes is timed apart.
+The variants take turns, because a machine's speed changes by the minute; only the ratio within a
+round counts. Each cluster has its root already: the copy that the first start makes is timed apart.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def _bare_kernel(images: Images, ramdisk: Path, folder: Path) -> Iterator[socket
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
             while group_members(process.pid):
-                time.sleep(0.01)  # not our children: nothing tells us
+                time.sleep(0.01)  # poll: the processes are not the bench's children
 
 
 def start_bare(images: Images, ramdisk: Path, folder: Path) -> Start:
@@ -140,7 +140,7 @@ def start_bare(images: Images, ramdisk: Path, folder: Path) -> Start:
     copy_disk(images.root, folder / "root.img")
     make_blank(folder / "swap", 64 << 20)
     with (folder / "root.img").open("rb") as copy:
-        os.fsync(copy.fileno())  # or it would be written while the kernel boots
+        os.fsync(copy.fileno())  # or the copy would be written while the kernel boots
     said, mounted = b"", 0.0
     begin = time.monotonic()
     with _bare_kernel(images, ramdisk, folder) as console:

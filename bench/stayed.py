@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Reads and writes a second on a terminal and a pipe that a process has left behind.
 
-The process and its parent, who has the other ends, are on node 1; then the process moves to node 2.
-Each figure is of 64 bytes at a time.
+The process and its parent, which has the other ends, are on node 1; then the process moves to node
+2. Each figure is of 64 bytes at a time.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ echo "$SSI_NODE $(date +%s.%N)" >>/var/tmp/starts
 exec sleep 1000000
 """
 
-# Says when each member that comes or goes is noticed.
+# Prints the time at which each join or loss of a member is noticed.
 WATCH = """\
 import time, ssi.api
 with ssi.api.Events(ssi.api.membership().transition) as events:
@@ -43,7 +43,7 @@ with ssi.api.Events(ssi.api.membership().transition) as events:
 
 
 class Round(NamedTuple):
-    """What one death of the init node cost, in seconds."""
+    """The cost of one death of the init node, in seconds."""
 
     view_s: float
     """From the confirmed death until the last survivor knows."""

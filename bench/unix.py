@@ -3,7 +3,7 @@
 """Unix sockets inside one node, in the SSI session and outside; between nodes beside TCP.
 
 Outside is the ramdisk, which the filter and the daemon have nothing to do with. Between nodes the
-server is on node 2 and the client on node 1. All take turns.
+server is on node 2 and the client on node 1. The variants take turns.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SOCKET = "/root/bench"
 ADDRESS = "192.168.50.2"
 KINDS = ("connect, us", "round trip of 64 bytes, us", "MB/s")
 
-# What a server and a client have in common: where they meet.
+# Shared by server and client: the address at which they meet.
 MEET = """
 import json, os, socket, sys, time
 where, mib, times = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])

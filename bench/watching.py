@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a monitor costs the host while three idle nodes are watched; exit 1 above 2 % of a core.
+"""The cost to the host of a monitor that watches three idle nodes; exit 1 above 2 % of a core.
 
 The figures have all processes of the cluster and of the monitor, beside the cluster alone in the
 same round. The browser has a figure of its own.
@@ -89,7 +89,7 @@ def measure(
     time.sleep(SETTLE_S)
     parts = [*own, *monitor, *(pid for group in groups for pid in group_members(group))], browser
     before = [read_cpu_s(pids) for pids in parts]
-    time.sleep(seconds)  # what is measured
+    time.sleep(seconds)  # the measured interval
     return [
         100 * (read_cpu_s(pids) - then) / seconds for pids, then in zip(parts, before, strict=True)
     ]

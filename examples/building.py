@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Shows `make -j` on all nodes: below bash-ll its compilers begin where there is least to do.
+"""Shows `make -j` on all nodes: below bash-ll each compiler starts on the least busy node.
 
 A program of C is built twice, once on one node and once on all, without a change in its Makefile.
 """
@@ -25,7 +25,7 @@ def build(showing: Showing, shell: str) -> float:
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     showing.title("A program of twelve files")
     showing.ssi("start", str(NODES), "--new", "-m", "512")
     showing.install("gcc", "libc6-dev", "make")

@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a PostgreSQL server that keepalive keeps running, with its data on the shared root.
 
-Its node is killed while a client writes. All that was acknowledged is there afterwards, and two
-servers never have the same data. The nodes get PostgreSQL from where this machine gets packages.
+The server's node is killed while a client writes. Every acknowledged row survives, and two servers
+never use the data at once. The nodes get PostgreSQL from this machine's package sources.
 """
 
 from __future__ import annotations
@@ -48,12 +48,12 @@ def write(showing: Showing, path: str, text: str) -> None:
 
 
 def sql(showing: Showing, words: str) -> str:
-    """Have the database do something."""
+    """Run an SQL statement."""
     return showing.node(3, "psql", "-qAt", "-h", DATA, "-U", "postgres", "-c", words)
 
 
 def begin_server(showing: Showing) -> None:
-    """Have a server with an empty table."""
+    """Start a server with an empty table."""
     showing.title("Three nodes with Debian's PostgreSQL, and a database on their root")
     showing.ssi("start", "3", "--new", "-m", "400")
     showing.node(1, "sh", "-c", CONFIGURE)
@@ -71,7 +71,7 @@ def begin_server(showing: Showing) -> None:
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     begin_server(showing)
 
     showing.title("A power failure hits the server's node while a client writes")

@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Shows what a cluster does: three nodes, one root, a process that moves, a crash.
 
-Each command is shown as a person would type it, with what it really said and how long it took. What
-is claimed is checked: the exit status is 1 as soon as something is not so. Nothing is left behind.
+The example shows each command as a person would type it, with its real output and its duration. The
+example checks each claim, exits with status 1 at the first false one, and leaves nothing behind.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ def show_crash(showing: Showing) -> None:
     showing.title("A power failure hits node3, which was the last to write")
     showing.node(3, "sh", "-c", f"echo written on node3 >>{FILE} && sync {FILE}")
     showing.crash(3)
-    # Its lock on the file died with node3: this waits until its death was noticed and
-    # confirmed, and its journal replayed.
+    # node3 died with its lock on the file. This command waits until the death is noticed and
+    # confirmed, and node3's journal is replayed.
     begin = time.monotonic()
     showing.node(1, "sh", "-c", f"echo written on node1 meanwhile >>{FILE} && sync {FILE}")
     showing.check(True, f"node1 goes on writing {time.monotonic() - begin:.1f} s after the crash")
@@ -60,7 +60,7 @@ def show_crash(showing: Showing) -> None:
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     showing.title("Three Linux kernels boot and become one cluster")
     showing.ssi("start", "3", "--new")
     showing.check(showing.members(1) == [1, 2, 3], "all three are members")

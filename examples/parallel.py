@@ -24,7 +24,7 @@ def know_heat(cell: int) -> float:
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     showing.title("Three nodes start, and one of them installs MPI for all")
     showing.ssi("start", "3", "--new", "--memory", "400")
     showing.install("openmpi-bin", "python3-mpi4py")

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a service that outlives its node: one line of inittab.ssi has it run once in the cluster.
 
-The node on which it runs is killed, and a client counts how long nobody answers.
+The service's node is killed, and a client measures the time without an answer.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ WATCHES = 3
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     showing.title("One line says that a service runs, once in the cluster")
     showing.ssi("start", "3", "--new")
     showing.copy(f"{PROGRAMS}/server.py", f"{PROGRAMS}/client.py", "1:/srv")

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the examples have in common: a cluster, commands that are shown, claims that are checked.
+"""Shared code of the examples: a cluster, commands that are shown, claims that are checked.
 
-Each command is shown as a person would type it, with what it really said. Nothing is left behind,
-whatever happens. It needs no other packages than Python's own: a person starts an example by name.
+An example shows each command as a person would type it, with its real output, and always cleans up.
+This module needs only Python's standard library, because a person starts an example by name.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ BOLD, DIM, GREEN, BOLD_CYAN = "1", "2", "32", "1;36"
 
 
 class NotSo(Exception):
-    """Something that is claimed is not so."""
+    """A claim is false."""
 
 
 def _interrupt(*_: object) -> None:
@@ -46,7 +46,7 @@ def _interrupt(*_: object) -> None:
 
 
 def _end(process: subprocess.Popen[str]) -> str:
-    """Have a command that is interrupted clean up after itself; return what it has said."""
+    """Let an interrupted command clean up after itself; return its output."""
     process.send_signal(signal.SIGINT)
     try:
         return process.communicate(timeout=ENDS_WITHIN_S)[0]
@@ -66,7 +66,7 @@ def _read_proxies() -> str:
 
 
 class Job:
-    """A command that runs while others are typed. It ends when its input does."""
+    """A command that runs in the background until its input ends."""
 
     def __init__(self, command: str, process: subprocess.Popen[str]) -> None:
         self.command = command
@@ -89,7 +89,7 @@ class Job:
             self._heard.notify()
 
     def wait_lines(self, count: int) -> None:
-        """Wait until it has said so many lines in all."""
+        """Wait until the job has printed the given number of lines in all."""
         with self._heard:
             self._heard.wait_for(lambda: self._has_ended or len(self.lines) >= count, WITHIN_S)
             if len(self.lines) < count:
@@ -97,7 +97,7 @@ class Job:
                 raise NotSo(f"{self.command} goes on; it has said:\n{last}")
 
     def finish(self) -> int:
-        """End its input, and wait for its end; return its status."""
+        """Close the job's input and wait for its end; return its status."""
         assert self._process.stdin
         with contextlib.suppress(BrokenPipeError):
             self._process.stdin.close()
@@ -111,7 +111,7 @@ class Job:
 
 
 class Showing:
-    """One showing, to whom looks at standard output."""
+    """One run of an example, shown on standard output."""
 
     def __init__(self) -> None:
         self._number = ""
@@ -124,7 +124,7 @@ class Showing:
 
     @property
     def took_s(self) -> float:
-        """How long it has taken so far."""
+        """The time that the example has taken so far."""
         return time.monotonic() - self._begin
 
     def say(self, text: str, style: str = "") -> None:
@@ -139,7 +139,7 @@ class Showing:
         self.say(f"\n{text}", BOLD)
 
     def check(self, true: bool, claim: str) -> None:  # noqa: FBT001 - as assert has it
-        """Say `claim`, which must be so."""
+        """Show `claim`, which must be true."""
         if not true:
             raise NotSo(f"it is not so that {claim}")
         self.say(f"  ✓ {claim}", GREEN)
@@ -152,7 +152,7 @@ class Showing:
             self.say(f"  {line}")
 
     def _popen(self, *words: str, stdin: int) -> subprocess.Popen[str]:
-        # A process group of its own: a Ctrl-C reaches us alone, and we end it in order.
+        # With its own process group the command gets no Ctrl-C: the example ends it in order.
         return subprocess.Popen(
             [SSI, *words], env=self._environment, cwd=TOP, text=True, process_group=0,
             stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
@@ -173,7 +173,7 @@ class Showing:
         return process.returncode, output
 
     def ssi(self, *words: str) -> str:
-        """Show and run ``ssi WORDS``, which must succeed; return what it said."""
+        """Show and run ``ssi WORDS``, which must succeed; return the output."""
         self.say(f"  $ ssi {shlex.join(words)}", BOLD_CYAN)
         begin = time.monotonic()
         status, output = self._run(*words)
@@ -189,7 +189,7 @@ class Showing:
         return self.ssi("exec", "-c", self._number, str(node), "--", *argv)
 
     def begin(self, node: int, *argv: str) -> Job:
-        """Run `argv` in a node while others are typed."""
+        """Run `argv` in a node, in the background."""
         words = "exec", "-c", self._number, str(node), "--", *argv
         command = f"ssi {shlex.join(words)}"
         self.say(f"  $ {command} &", BOLD_CYAN)
@@ -197,7 +197,7 @@ class Showing:
         return self._jobs[-1]
 
     def finish(self, job: Job) -> int:
-        """End `job`, and show what it has said; return its status."""
+        """End `job` and show its output; return its status."""
         self._jobs.remove(job)
         status = job.finish()
         self.say(f"  {job.command} has ended, and has said", DIM)
@@ -211,13 +211,13 @@ class Showing:
     def install(self, *packages: str) -> None:
         """Install Debian's packages for all nodes, from where this machine gets its own."""
         if proxies := _read_proxies():
-            # In a file: they may have a password, which no command shows.
+            # The proxies go into a file: they may contain a password, which no command may show.
             with tempfile.TemporaryDirectory() as folder:
                 file = Path(folder) / "99proxy"
                 file.write_text(proxies)
                 self.copy(str(file), "1:/etc/apt/apt.conf.d/")
         apt = "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"
-        # What an example has configured before stays as it is.
+        # Keep the configuration files that an example has written before.
         options = "--yes", "--no-install-recommends", "--option", "Dpkg::Options::=--force-confold"
         self.node(1, *apt, "update")
         self.node(1, *apt, *options, "install", *packages)
@@ -231,7 +231,7 @@ class Showing:
         self.ssi("add", self._number, str(node))
 
     def members(self, node: int) -> list[int]:
-        """Show who is a member as `node` sees it."""
+        """Show the members as `node` sees them."""
         words = "exec", "-c", self._number, "--ramdisk", str(node), "--", "corosync-quorumtool"
         said = self.ssi(*words, "-l")
         return [int(number) for number in re.findall(r"^ +(\d+) +\d+ +node", said, re.MULTILINE)]
@@ -267,7 +267,7 @@ class Showing:
 
 
 def show(play: Callable[[Showing], None], name: str = "example") -> int:
-    """Show what `play` does; return 1 when a claim is not so."""
+    """Run the example `play`; return 1 when a claim is false."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # a terminal that knows no ✓
     showing = Showing()

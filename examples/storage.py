@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Shows files that outlive a node: three nodes write to one root, and one of them is killed.
 
-What a node was told to be on the disk is there afterwards, whole, and the others go on.
+Every record that fsync has confirmed survives whole, and the other nodes go on.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def count_written(writer: Job, name: str) -> int:
 
 
 def check_records(showing: Showing, folder: Path, writers: dict[int, Job]) -> None:
-    """Compare what is in the files with what the writers said."""
+    """Compare the records in the files with the writers' reports."""
     files = {name: read_records(folder / name) for name in sorted(FILES)}
     showing.check(True, "no record is torn")
     for node, writer in writers.items():
@@ -52,7 +52,7 @@ def check_records(showing: Showing, folder: Path, writers: dict[int, Job]) -> No
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     showing.title("Three nodes write to files of their own, and by turns to a common one")
     showing.ssi("start", "3", "--new")
     showing.node(1, "mkdir", "/srv/records")
@@ -63,7 +63,7 @@ def play(showing: Showing) -> None:
 
     showing.title(f"A power failure hits node{DIES} while it writes")
     showing.crash(DIES)
-    # Its locks died with it: this waits until its death was confirmed and its journal replayed.
+    # The node died with its locks: wc waits until the death is confirmed and the journal replayed.
     showing.node(1, "wc", "--lines", f"/srv/records/node{DIES}")
     for node in (1, 2):
         writers[node].wait_lines(len(writers[node].lines) + 2 * RECORDS)

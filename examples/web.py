@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Shows a web server on all nodes behind the cluster's one address; a node dies, a server moves.
 
-nginx runs on each node; a visitor asks for pages all the time, and counts those that do not come.
+nginx runs on each node; a visitor asks for pages all the time, and counts the failed requests.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ http {{ server {{ listen {ALONE_PORT}; location / {{ return 200 "alone\\n"; }} }
 
 
 def play(showing: Showing) -> None:
-    """Show it all."""
+    """Run the example."""
     showing.title("One line has nginx run on all nodes, and they share one address")
     showing.ssi("start", "3", "--new", "-m", "256")
     showing.node(1, "sh", "-c", f"echo {EVERYWHERE} >>/etc/inittab.ssi")

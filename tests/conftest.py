@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the summary of a run says of the machine it ran on."""
+"""Facts about the machine, for the summary of a test run."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Pauses:
             began = now
 
     def end(self) -> None:
-        """Look no longer."""
+        """Stop watching for pauses."""
         self._ended.set()
         self._thread.join()
 

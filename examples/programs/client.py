@@ -2,8 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Asks a service again and again until its input ends, and says when another node answers.
 
-It knows where the service may be, as a name in DNS can have several addresses. When the node that
-answered last is silent it asks the others in turn.
+The client knows the nodes on which the service may run, as a name in DNS can have several
+addresses. When the node that answered last is silent, the client asks the other nodes in turn.
 """
 
 import http.client
@@ -16,7 +16,7 @@ PAUSE_S = 0.05
 
 
 def ask(node: str) -> str:
-    """Return what the service says on `node`, nothing if it is not there."""
+    """Return the service's answer on `node`, nothing if the service is not there."""
     connection = http.client.HTTPConnection(node, 8080, timeout=PATIENCE_S)
     try:
         connection.request("GET", "/")

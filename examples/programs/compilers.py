@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Says of each node that a compiler runs there, once, until its input ends."""
+"""Names each node on which a compiler runs, once, until standard input ends."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def find_nodes() -> set[str]:
 
 
 def main() -> None:
-    """Look until there is an end of the input."""
+    """Look for compilers until the input ends."""
     seen: set[str] = set()
     while not select.select([sys.stdin], [], [], LOOK_S)[0] or os.read(0, 1):
         for node in sorted(find_nodes() - seen):

@@ -54,7 +54,7 @@ clean:
 
 
 def write_file(path: Path, file: int) -> None:
-    """Write one of those files, with a function that calls all others of it."""
+    """Write one source file, with a function that calls all other functions of the file."""
     steps = [FUNCTION.format(number=n, factor=file * 1000 + n) for n in range(FUNCTIONS)]
     calls = "\n".join(f"\tsum ^= step{n}(words, count);" for n in range(FUNCTIONS))
     head = f"unsigned part{file}(const unsigned *words, unsigned count)"
@@ -64,7 +64,7 @@ def write_file(path: Path, file: int) -> None:
 
 
 def main(folder: Path) -> None:
-    """Write them all."""
+    """Write all files of the project."""
     folder.mkdir(parents=True, exist_ok=True)
     for file in range(FILES):
         write_file(folder / f"part{file}.c", file)

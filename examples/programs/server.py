@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Tells who asks by HTTP on which node it runs."""
+"""An HTTP server that answers with the name of its node."""
 
 import http.server
 import os

@@ -2,7 +2,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Asks for a page again and again until its input ends: `visitor.py ADDRESS [PORT]`.
 
-It names each node that answers, once, and says at its end how many pages have not come since then.
+The visitor names each node that answers, once. At the end it prints how many requests have failed
+since the first answer.
 """
 
 import select
@@ -35,7 +36,7 @@ answered = time.monotonic()
 while not select.select([sys.stdin], [], [], PAUSE_S)[0]:
     said = ask(sys.argv[1], port)
     if not said and not seen:
-        continue  # nobody answers yet
+        continue  # no server answers yet
     asked += 1
     if not said:
         failed += 1

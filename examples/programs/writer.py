@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Appends records to two files until its input ends: to one of its own, and to one that all share.
 
-It says that a record is written when fsync has returned: from then on it must never be lost.
+The writer reports a record when fsync has returned: from then on the record must never be lost.
 """
 
 import fcntl

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Clusters for the tests: one of three nodes that gentle tests share, others for who needs them."""
+"""Clusters for the tests: gentle tests share one of three nodes, other tests start their own."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 
 def keep_blocked(item: pytest.Item, kept: Path) -> None:
-    """Keep what waits in the kernel of each node, and where; a hang is seen by it."""
+    """Save the tasks that wait in each node's kernel, and where they wait, to diagnose a hang."""
     ssi = getattr(item, "funcargs", {}).get("ssi")
     kept.mkdir(parents=True, exist_ok=True)
     if not isinstance(ssi, Ssi):
@@ -64,7 +64,7 @@ def keep_blocked(item: pytest.Item, kept: Path) -> None:
 
 @pytest.fixture(scope="session")
 def person() -> Iterator[Person]:
-    """A normal user; at the end no process of his may be left."""
+    """A normal user; at the end no process of that user may be left."""
     # Not pytest's own folder: that is closed to other users, and too deep for a socket's path.
     with tempfile.TemporaryDirectory(prefix="ssi-", ignore_cleanup_errors=True) as folder:
         Path(folder).chmod(0o755)

@@ -25,10 +25,10 @@ NODES = (1, 2, 3)
 SECOND, LISTED, IPV6 = "192.168.50.201", "192.168.50.202", f"{NETWORK6}200"
 ALL = CLUSTER_ADDRESS, SECOND, IPV6
 
-# Of a client; the address is its last word.
+# The start of each client script; the address is the last argument.
 ADDRESS = "import sys\nADDRESS = sys.argv[-1]\n"
 
-# Says to each client on which node it is, and after that all that the client says.
+# Sends each client the server's node, and then echoes the client's data.
 SERVE = """
 import os, socket, sys, threading
 server = socket.create_server(
@@ -56,8 +56,8 @@ for _ in range(int(sys.argv[2])):
 """
 )
 
-# Keeps connections with all servers, and has each say something at each line of input; prints which
-# have answered, and which have been reset.
+# Keeps connections with all servers and uses each at each line of input; prints which servers have
+# answered, and which connections have been reset.
 KEEP = (
     ADDRESS
     + """
@@ -162,7 +162,7 @@ def init_node(cluster: Cluster) -> int:
 @pytest.mark.parametrize("at", ALL)
 def test_every_node_reaches_all_servers(trio: Cluster, at: str) -> None:
     with serving(trio, 7000, *NODES):
-        # One that has much to do for a moment gets none of 50 connections.
+        # A node that is busy for a moment gets none of 50 connections.
         for node in NODES:
             wait_leads(trio, 7000, *NODES, at=at, asker=node)
 
@@ -236,7 +236,7 @@ def test_a_node_dies(trio: Cluster, at: str) -> None:
         trio.crash(victim)
         wait_leads(trio, 7300, *others, at=at)
         said = dict(zip(map(str, NODES), talk(client), strict=True))
-        # Its client hears that the server is gone, instead of waiting for ever.
+        # The client hears that the server is gone, instead of waiting for ever.
         assert said.pop(str(victim)) == "ConnectionResetError"
         assert list(said) == list(said.values())
 
@@ -259,7 +259,7 @@ def test_the_director_dies(trio: Cluster) -> None:
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
 
 
-# Talks with all servers until there is a file, then says whom it has talked with last.
+# Talks with all servers until a file exists, then prints the servers that it talked with last.
 GO_ON = (
     ADDRESS
     + """
@@ -282,7 +282,7 @@ with open("/var/tmp/talked", "w") as file:
 
 @pytest.mark.parametrize("at", [CLUSTER_ADDRESS, IPV6])
 def test_daemons_die(trio: Cluster, at: str) -> None:
-    # What `ssi exec` runs ends with the daemon.
+    # A command of `ssi exec` ends with the daemon.
     run = f'setsid python3 -c "$0" 7500 {at} </dev/null >/dev/null 2>&1 & echo $!'
     servers = [trio.run(node, "sh", "-c", run, SERVE).strip() for node in NODES]
     wait_leads(trio, 7500, *NODES)

@@ -11,7 +11,7 @@ from support.clusters import Cluster, Ssi, started, wait_until
 
 
 def ring(cluster: Cluster, *nodes: int) -> None:
-    """Wait until exactly `nodes` are one."""
+    """Wait until exactly `nodes` form one ring."""
     wait_until(lambda: cluster.sees_all(*nodes), f"{nodes} are one")
 
 

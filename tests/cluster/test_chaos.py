@@ -60,14 +60,14 @@ class Counting:
     process: subprocess.Popen[bytes]
 
     def end(self) -> Counter[str]:
-        """Return how many increments were acknowledged, once it has ended."""
+        """Return how many increments were acknowledged, once the counter has ended."""
         assert self.process.stdout
         return Counter(self.process.stdout.read().decode().split())
 
 
 @dataclasses.dataclass
 class Chaos:
-    """What was done to the cluster, and when; the nodes' clocks are the machine's."""
+    """The actions on the cluster, and their times; the nodes' clocks are the machine's."""
 
     cluster: Cluster
     random: random.Random
@@ -90,11 +90,11 @@ class Chaos:
         self.kills += [(node, before, after) for node in nodes]
         for node in nodes:
             self.collect(node)
-            # Its last was under way, and what it said of those before may have died with it.
+            # The node's last increment was under way, and its reports of earlier ones may be lost.
             self.counted["died"] += 3
 
     def collect(self, node: int) -> None:
-        """Note what `node` has counted."""
+        """Record the count of `node`."""
         self.counted += self.counters.pop(node).end()
 
     def boot(self, *nodes: int) -> None:
@@ -152,7 +152,7 @@ def torment(chaos: Chaos, kills: int) -> None:
     while len(chaos.kills) < kills:
         victims = chaos.random.sample(NODES, chaos.random.choice((1, 1, 1, 2)))
         chaos.kill(*victims)
-        # At any moment of what follows a death, the next change comes.
+        # The next change comes at any moment of the recovery from a death.
         time.sleep(chaos.random.uniform(0, 4))
         if chaos.random.random() < 0.3:
             kill_daemon(chaos.cluster, chaos.random.choice(sorted(chaos.cluster.nodes())))
@@ -162,7 +162,7 @@ def torment(chaos: Chaos, kills: int) -> None:
 
 
 def check_counter(chaos: Chaos) -> None:
-    """What was acknowledged is in the counter; what was not may be."""
+    """Check that the counter has all acknowledged increments; it may have unacknowledged ones."""
     for node in NODES:
         chaos.cluster.run(node, "touch", "/run/enough")
         chaos.collect(node)
@@ -174,7 +174,7 @@ def check_counter(chaos: Chaos) -> None:
 
 
 def check_service(chaos: Chaos) -> None:
-    """It was started elsewhere only when the node where it ran was dead."""
+    """Check that the service was restarted elsewhere only when its node was dead."""
     starts = [(int(node), float(moment)) for node, moment in chaos.lines("starts")]
     for (node, moment), (_, later) in itertools.pairwise(starts):
         assert chaos.died_between(node, moment, later), (node, moment, later, chaos.kills)

@@ -51,8 +51,8 @@ class Counting:
     file: str
 
     def read(self) -> list[list[str]]:
-        """Return the whole lines in its file."""
-        text = self.cluster.try_run(1, "cat", self.file).out  # none before it has begun
+        """Return the whole lines in the process's file."""
+        text = self.cluster.try_run(1, "cat", self.file).out  # no file before the process starts
         return [line.split() for line in text.splitlines(keepends=True) if line.endswith("\n")]
 
     def last(self) -> tuple[int, int]:
@@ -61,7 +61,7 @@ class Counting:
         return int(number), int(node.removeprefix("node"))
 
     def await_more(self, node: int, than: int = 0) -> int:
-        """Wait until it has counted on that node, and further than so far; return how far."""
+        """Wait until the process has counted further, on that node; return the count."""
 
         def has_more() -> bool:
             number, on = self.last()
@@ -82,7 +82,7 @@ class Counting:
 
 
 def count(cluster: Cluster, node: int, name: str, *words: str, uid: int = 0) -> Counting:
-    """Start one, in a session of its own."""
+    """Start a counting process, in a session of its own."""
     file = f"/srv/{name}.out"
     command = " ".join(as_user(uid, "python3", PROGRAM, file, *words))
     script = f"cd /srv; setsid {command} >/dev/null 2>&1 </dev/null & echo $!"
@@ -92,7 +92,7 @@ def count(cluster: Cluster, node: int, name: str, *words: str, uid: int = 0) -> 
 
 
 def restart(cluster: Cluster, node: int, file: str, uid: int = 0) -> str:
-    """Restart it in the background; return the PID of `restart`, whose end is in FILE.end."""
+    """Restart a process in the background; return the PID of `restart`. FILE.end gets its end."""
     command = " ".join(as_user(uid, "restart", file))
     script = (
         f"rm -f {file}.end; (setsid sh -c '{command} >{file}.said 2>&1 </dev/null; "
@@ -135,7 +135,7 @@ def test_it_goes_on_and_again(trio: Cluster, asked: int, again: int) -> None:
     reached = counting.last()[0]
     assert trio.run(1, "sh", "-c", "ls /srv/again*") == "/srv/again\n/srv/again.out\n"
     restart(trio, again, "/srv/again")
-    # It has written from where it was, so that the file is as if nothing had been.
+    # The process has resumed at its saved offset, so the file shows no interruption.
     wait_until(lambda: counting.last()[0] > reached, f"{reached}: {counting.last()}")
     lines = counting.read()
     assert [int(line[0]) for line in lines] == list(range(1, len(lines) + 1))
@@ -409,7 +409,7 @@ def test_files_that_are_others_by_now(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", script)
     counting = count(trio, 1, "files", "/srv/read", uid=1000)
     trio.run(2, *as_user(1000, "checkpoint", "-k", counting.pid, "/srv/files"))
-    # Where who restarts it is, the name leads elsewhere: that is seen when CRIU has opened it.
+    # For the caller of `restart` the name means another file, which shows once CRIU has opened it.
     words = " ".join(as_user(1000, "restart", "/srv/files"))
     script = f"mount --bind /srv/target /srv/read && {words}"
     refused = trio.try_run(2, "unshare", "--mount", "sh", "-c", script)
@@ -456,7 +456,7 @@ def test_over_the_end_of_the_cluster(ssi: Ssi) -> None:
         while "taken" in said or "in use" in said:
             ssi("stop", str(cluster.number))
             ssi("start", "2", "-c", str(cluster.number), *ssi.images.options, "-m", "256")
-            # It went on after it had been saved, until the stop.
+            # The process went on after it had been saved, until the stop.
             reached = counting.last()[0]
             restart(cluster, 2, "/srv/after")
             wait_until(
@@ -470,7 +470,7 @@ def test_over_the_end_of_the_cluster(ssi: Ssi) -> None:
         assert counting.last()[0] > reached, said
         assert cluster.run(1, "where_pid", counting.pid) == "2\n"
         counting.kill(1)
-        # Its PID is of a node that is not there.
+        # The process's PID belongs to a node that is down.
         cluster.crash(2)
         restart(cluster, 1, "/srv/after")
         wait_until(lambda: counting.last()[1] == 1, f"{counting.last()}")

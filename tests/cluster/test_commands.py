@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What scripts and programs in a node can ask about the cluster."""
+"""The queries about the cluster that scripts and programs in a node can make."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 
 from support.clusters import Cluster, wait_until
 
-# Says what it notices, by the descriptor that polls.
+# Prints each transition that the pollable descriptor reports.
 WATCH = """\
 import select, ssi.api
 with ssi.api.Events(ssi.api.membership().transition) as events:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""TCP connections move with their process, and nobody at the other end notices."""
+"""TCP connections move with their process, and the peer notices nothing."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ print(answer.decode(), flush=True)
 """
 )
 
-# Sends back all that comes.
+# Echoes all data.
 ECHOES = """
 import os, socket, sys
 port = int(sys.argv[1])
@@ -66,7 +66,7 @@ while said := line.recv(65536):
     line.sendall(said)
 """
 
-# Sends as fast as it goes until its input ends; says how many bytes have come back, all right.
+# Sends at full speed until its input ends; prints how many bytes have come back, all correct.
 FLOODS = (
     CONNECTED
     + """
@@ -92,7 +92,7 @@ print(came)
 """
 )
 
-# Answers each datagram with it and the node.
+# Answers each datagram with its contents and the server's node.
 DATAGRAMS = """
 import os, socket, sys
 server = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
@@ -103,7 +103,7 @@ while True:
     server.sendto(said + b" " + os.uname().nodename.encode(), client)
 """
 
-# Asks until its input ends; says how many were not answered, and by which nodes the others were.
+# Sends requests until its input ends; prints how many got no answer, and which nodes answered.
 ASKS = """
 import select, socket, sys
 line = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
@@ -189,7 +189,7 @@ def test_a_server_at_the_cluster_address(trio: Cluster) -> None:
 
 @pytest.mark.parametrize("host", [*LOOPBACK, *addresses_of(1), *addresses_of(2)])
 def test_a_client(trio: Cluster, host: str) -> None:
-    """By its node's own address, and by 127.0.0.1, it still reaches its server."""
+    """The client still reaches its server, by its node's own address and by 127.0.0.1."""
     home = 2 if host in addresses_of(2) else 1
     with serving(trio, home, 7001):
         talk = ask(trio, 1, host, 7001)
@@ -217,7 +217,7 @@ def test_both_ends_move(trio: Cluster, host: str) -> None:
 @pytest.mark.parametrize("host", addresses_of(1))
 @pytest.mark.parametrize("who", ["server", "client"])
 def test_half_closed(trio: Cluster, who: str, host: str) -> None:
-    """One that has said all hears the answer, wherever either is by then."""
+    """An end that has shut down writing receives the answer, wherever either end is by then."""
     with trio.start(1, *PYTHON, HEARS, "7002") as server:
         assert server.stdin
         pids = {"server": read_line(server)}
@@ -233,7 +233,7 @@ def test_half_closed(trio: Cluster, who: str, host: str) -> None:
 
 @EACH_ADDRESS
 def test_at_full_speed(trio: Cluster, address: str) -> None:
-    """Nothing is lost of what is under way in both directions."""
+    """No data in transit is lost, in either direction."""
     with trio.start(1, *PYTHON, ECHOES, "7003") as server:
         pid = read_line(server)
         client = trio.start(3, *PYTHON, FLOODS, address, "7003")
@@ -283,7 +283,7 @@ def test_nobody_is_refused(trio: Cluster, address: str) -> None:
 
 
 def test_the_director_dies_from_where_it_has_come(trio: Cluster) -> None:
-    """With it die the server's former node, its ghost, and who receives for the address."""
+    """One death takes the server's former node, the server's ghost and the director."""
     director = int(next(iter(trio.nodes().values()))["init_node"])
     target, client = {1, 2, 3} - {director}
     with trio.start(director, "python3", PROGRAM, "serve", "7007") as server:

@@ -176,7 +176,7 @@ def test_a_crash_ends_the_session_and_says_so(shell: Terminal, duo: Cluster) -> 
 
 
 def test_a_console_without_a_terminal_is_only_read(fresh: Cluster) -> None:
-    """Standard input that has ended is one who leaves."""
+    """The end of standard input detaches from the console."""
     result = fresh.ssi.try_("console", "-c", str(fresh.number), "1")
     assert result.status == 0, result
     assert "\x1b[2m" not in result.err

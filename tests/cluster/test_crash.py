@@ -74,7 +74,7 @@ def test_two_at_once(trio: Cluster) -> None:
 
 
 def test_a_stopped_node_is_dead_and_stays_dead(trio: Cluster) -> None:
-    """A node that hangs and comes to itself later must find nothing it could still write to."""
+    """A node that hangs and resumes later must not be able to write anywhere."""
     group = trio.nodes()[2]["pid"]
     subprocess.run(["pkill", "-STOP", "-g", str(group)], check=True)
     trio.run(1, "sh", "-c", "echo x >/root/hang; sync /root/hang")  # waits until it is fenced
@@ -112,7 +112,7 @@ def test_who_dies_unasked_is_named_until_it_is_up_again(trio: Cluster) -> None:
     tried = trio.try_run(2, "true")
     assert tried.status == 69
     assert "SIGKILL" in tried.err
-    trio.crash(3)  # as somebody wants it
+    trio.crash(3)  # a deliberate crash
     assert "node3" not in trio.ssi("ls")
     trio.ssi("add", number, "2")
     assert "was lost" not in trio.ssi("ls")
@@ -138,7 +138,7 @@ def test_a_node_whose_root_has_failed_ends(trio: Cluster) -> None:
 
 
 def test_a_node_whose_daemon_cannot_start_ends(trio: Cluster) -> None:
-    """Nobody else would do what it has to, and others would wait for its answers for ever."""
+    """No other program does the daemon's work, and other nodes would wait for answers for ever."""
     run_in_ramdisk(trio, 2, f"{FIND_DAEMON} mv /usr/lib/ssi /usr/lib/gone; kill -9 $daemon")
     wait_until(lambda: 2 not in trio.nodes(), "node2 is gone")
     assert "its daemon (ssid) cannot start" in trio.ssi("ls")
@@ -155,7 +155,7 @@ def test_the_kernel_ends_users_processes_first_when_memory_is_short(trio: Cluste
 
 STOPPED_S = 25
 
-# A new file needs a lock of the root: until a death is confirmed nobody gets one.
+# A new file needs a lock of the root: until a death is confirmed no node gets a lock.
 GOES_ON = """\
 mkdir -p /root/ticks; cd /root/ticks || exit
 while [ ! -e /root/ticks.end ]; do
@@ -165,7 +165,7 @@ done
 
 
 def test_a_death_is_confirmed_without_the_daemons(trio: Cluster) -> None:
-    """Who asks for the fence waits for no daemon, as daemons may wait for the root."""
+    """The fence agent waits for no daemon, as daemons may wait for the root."""
     trio.run(1, "sh", "-c", 'setsid sh -c "$0" </dev/null >/dev/null 2>&1 &', GOES_ON)
     stops = [stop_daemon(trio, node, STOPPED_S) for node in (1, 2)]
     wait_until(lambda: not answers(trio, 1), "the daemons are stopped")
@@ -178,7 +178,7 @@ def test_a_death_is_confirmed_without_the_daemons(trio: Cluster) -> None:
     assert max(later - tick for tick, later in itertools.pairwise(ticks)) < STOPPED_S / 2
 
 
-# Is the agent on this node, and asks for node 3 only once that is a member again.
+# Replaces this node's fence agent by one that fences node 3 only once node 3 has rejoined.
 LATE = """\
 mv /sbin/fence_ssi /sbin/fence_ssi.now && cat >/sbin/fence_ssi <<end && chmod +x /sbin/fence_ssi
 #!/bin/sh
@@ -198,7 +198,7 @@ WRITE = "echo x >/root/twice; sync /root/twice"
 
 
 def test_a_victim_is_a_member_again_before_it_is_dead(trio: Cluster) -> None:
-    """It is lost twice: as it stood still, and as it is killed. It may take others along."""
+    """The victim is lost twice: when it hangs and when it is killed. Other nodes may die, too."""
     for node in (1, 2):
         assert run_in_ramdisk(trio, node, LATE).status == 0
     group = str(trio.nodes()[3]["pid"])

@@ -45,7 +45,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 
 
 def start_work(cluster: Cluster, node: int) -> None:
-    """Start WORK so that no daemon is its parent; what it says goes to a file."""
+    """Start WORK so that no daemon is its parent; its output goes to a file."""
     script = 'setsid python3 -c "$0" "$1" >/var/tmp/work-$1 2>&1 </dev/null &'
     cluster.run(node, "sh", "-c", script, WORK, str(node))
 
@@ -56,7 +56,7 @@ def getty(cluster: Cluster, node: int) -> str:
 
 
 def answers(cluster: Cluster, node: int) -> bool:
-    """Tell whether the daemon of `node` answers, and has the view all have."""
+    """Tell whether the daemon of `node` answers, and has the same view as the other nodes."""
     result = cluster.try_run(node, "cluster")
     return result.status == 0 and result.out == "1-3\n"
 

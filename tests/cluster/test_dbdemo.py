@@ -87,7 +87,7 @@ def test_the_demo_of_2002(shells: tuple[Terminal, Terminal], command: str) -> No
     pid = next(line.split()[1] for line in lines if f"{command} alphabet" in line)
     assert three.run(f"where_pid {pid}") == "2\n"
     assert three.run(f"cat /proc/{pid}/where") == "2\n"
-    # A node that is not there: it stays, and says so.
+    # Sent to a node that does not exist, the demo stays and says so.
     demo.press("9")
     demo.hear("cannot move to node 9: Host is down\r\n")
     demo.press("\r")

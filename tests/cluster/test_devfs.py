@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""/devfs has the devices of all nodes, and what is done to them is done on their nodes."""
+"""/devfs has the devices of all nodes, and each operation runs on the device's node."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def trio(own: Cluster) -> Cluster:
-    """They, all up."""
+    """The three nodes, all up."""
     own.restore(1, 2, 3)
     return own
 
@@ -79,11 +79,11 @@ def refused(actor: Actor, *words: object) -> int:
 
 
 def has_ended(reading: Doing) -> bool:
-    """Tell whether somebody who was reading a terminal has been told that it is gone."""
+    """Tell whether the reader of a terminal has been told that the terminal is gone."""
     try:
         return bool(reading.result() == "")
     except Refused as refusal:
-        # The kernel says that, too, before all is hung up.
+        # The kernel also returns EIO, before the hangup is complete.
         return refusal.number == errno.EIO
 
 
@@ -151,7 +151,7 @@ def test_permissions_are_those_on_its_node(trio: Cluster, loop: str) -> None:
     assert "Permission denied" in trio.try_run(1, *read).err
     trio.run(2, "chown", str(NOBODY), there)
     wait_until(lambda: trio.try_run(1, *read).status == 0, "its owner may read it")
-    # What only root may ask of a driver stays so.
+    # A driver's privileged requests still need root.
     assert "denied" in trio.try_run(1, *drop, "blockdev", "--flushbufs", here).err
     trio.run(1, "blockdev", "--flushbufs", here)
     trio.run(2, "chown", "0", there)
@@ -180,7 +180,7 @@ def test_a_block_device(trio: Cluster, loop: str) -> None:
         actor.do("fsync", fd)
         actor.do("control", fd, BLKFLSBUF, 0)
         assert not actor.do("isatty", fd)
-        # What would take a descriptor of this node's for one of its own: LOOP_SET_FD.
+        # With LOOP_SET_FD the device's node would take the caller's descriptor for its own.
         assert refused(actor, "control", fd, 0x4C00, 0) == errno.ENOTTY
         actor.do("close", fd)
     data = os.urandom(100000)
@@ -192,7 +192,7 @@ def test_a_block_device(trio: Cluster, loop: str) -> None:
 
 
 def test_nothing_takes_it_for_a_device_of_this_node(trio: Cluster, loop: str) -> None:
-    """Its numbers are those of the disk and the swap space that this node has itself."""
+    """The foreign device's numbers are those of this node's own disk and swap space."""
     assert trio.try_run(1, "mount", "-t", "gfs2", "/dev/ubda", "/mnt").status == 0
     trio.run(1, "umount", "/mnt")
     assert trio.try_run(1, "mount", "-t", "gfs2", "/devfs/node2/ubda", "/mnt").status != 0
@@ -232,7 +232,7 @@ def test_a_terminal(trio: Cluster, pty: tuple[Actor, int, Actor, int]) -> None:
     here.do("blocking", fd, True)
     reading = here.begin("read", fd, 100)
     reading.wait_blocked()
-    # And it can be written to and asked meanwhile.
+    # The terminal accepts writes and ioctls meanwhile.
     assert here.do("write", fd, "a prompt\n") == 9
     assert there.do("read", master, 100) == "a prompt\r\n"
     assert here.do("control", fd, termios.TIOCGWINSZ, "00" * 8) == size
@@ -269,10 +269,10 @@ def test_a_blocked_call_is_interrupted(trio: Cluster, pty: tuple[Actor, int, Act
     script = 'timeout -s INT 2 cat <"$0"; echo $?'
     assert trio.run(1, "sh", "-c", script, path) == "124\n"
     assert trio.run(3, "sh", "-c", script, path) == "124\n"
-    # Nothing was taken along.
+    # The dead reader has consumed no input.
     there.do("write", master, "for the living\n")
     assert here.do("read", fd, 100) == "for the living\n"
-    # Whoever waits until all is written waits in the driver itself.
+    # A caller of tcdrain waits in the driver itself.
     there.do("control", master, termios.TCFLSH, termios.TCIOFLUSH)
     here.do("write", fd, "unread")
     drain = f"import termios; termios.tcdrain(open({path!r}, 'r+b', buffering=0))"
@@ -281,7 +281,7 @@ def test_a_blocked_call_is_interrupted(trio: Cluster, pty: tuple[Actor, int, Act
 
 
 def test_who_has_one_open(trio: Cluster, loop: str) -> None:
-    """He does not move; what he starts elsewhere has it as well."""
+    """A process with an open device does not move; its commands elsewhere inherit the device."""
     script = """\
 exec 3<$0
 sleep 1000 & p=$!
@@ -388,7 +388,7 @@ def test_the_devices_node_dies(trio: Cluster) -> None:
         with pytest.raises(Refused) as caught:
             reading.result()
         assert caught.value.number == errno.EIO
-        # What was written is written.
+        # The pending write may return the count of the bytes that were written.
         with contextlib.suppress(Refused):
             assert writing.result() < 100000
         assert polling.result() & (select.POLLERR | select.POLLIN)
@@ -400,7 +400,7 @@ def test_the_devices_node_dies(trio: Cluster) -> None:
         )
         assert refused(here, "open", "/devfs/node3/null", os.O_RDONLY) == errno.ENOENT
         trio.restore(1, 2, 3)
-        # It is another life of the node.
+        # The descriptor is from the node's previous boot.
         assert refused(here, "write", null, "words") == errno.EIO
         fresh = here.do("open", "/devfs/node3/null", os.O_RDWR)
         assert here.do("write", fresh, "words") == 5

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The scripts in examples/, run as a person runs them: each checks what it claims."""
+"""The scripts in examples/, run as a person runs them: each script checks its own claims."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from support.person import Person
 
 SCRIPTS = sorted(path for path in TOP.glob("examples/*.py") if os.access(path, os.X_OK))
 EXAMPLES = [
-    # Those that install Debian's packages in the cluster take minutes.
+    # Examples that install Debian's packages in the cluster take minutes.
     pytest.param(path.name, marks=[pytest.mark.slow] if "install(" in path.read_text() else [])
     for path in SCRIPTS
 ]

@@ -66,7 +66,7 @@ def test_a_reader_that_waits_loses_nothing_and_blocks_nobody(trio: Cluster) -> N
     )  # fmt: skip
     assert slow.stdout is not None
     assert slow.stdout.readline() == b"1\n"
-    # Nobody reads the rest now, and others still get through.
+    # The rest of the output stays unread, and other commands still get through.
     assert trio.run(1, "echo", "through") == "through\n"
     assert slow.stdout.read().split()[-1] == b"300000"
     assert slow.wait(timeout=30) == 0
@@ -193,10 +193,10 @@ def test_garbage_on_the_control_socket_harms_nobody(trio: Cluster) -> None:
 
 
 def test_garbage_from_a_node_harms_nobody(trio: Cluster) -> None:
-    # The node's own root can write to its line to the host. It may lose what it has there itself.
+    # A node's user root can write to the line to the host. That node may lose its own traffic.
     noise = '(head -c 200000 /dev/urandom; echo; echo {}; echo \'{"is": "fence"}\') >/dev/ttyS0'
     trio.run(2, "sh", "-c", noise)
-    # On the line that carries it the command is lost itself.
+    # Noise on the line that carries the command loses the command itself.
     assert trio.try_run(2, "sh", "-c", noise.replace("ttyS0", "ttyS2")).status == LOST
     assert trio.run(2, "echo", "well") == "well\n"
     assert trio.run(1, "echo", "well") == "well\n"

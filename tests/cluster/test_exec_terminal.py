@@ -23,7 +23,7 @@ def test_a_shell_has_all_that_a_terminal_is(trio: Cluster) -> None:
         shell.type("\x03")
         shell.expect("# ")
         assert shell.run("echo $?") == "130\n"
-        # Only what says so itself has the terminal by then.
+        # Only the job's own output proves that the job has the terminal.
         shell.type("sh -c 'echo rea''dy; exec cat'\r")
         shell.expect("ready\r\n")
         shell.type("\x1a")
@@ -70,7 +70,7 @@ def test_in_the_background_a_command_leaves_the_terminal_alone(trio: Cluster) ->
     try:
         terminal.expect(r"\$ ")
         terminal.type(f"{words} sh -c 'sleep 2; echo fin''ished' &\r")
-        # What is typed meanwhile is the shell's.
+        # Input typed meanwhile goes to the shell.
         terminal.type("echo for the sh''ell\r")
         terminal.expect("for the shell")
         assert terminal.expect("finished", "Stopped") == 0

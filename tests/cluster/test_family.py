@@ -92,7 +92,7 @@ def test_one_that_ends_meanwhile_is_heard_of_once(trio: Cluster, parent: Parent)
 
 
 def test_children_move_as_well(trio: Cluster, parent: Parent) -> None:
-    """To where the parent is, and away from there, and before it to where it goes."""
+    """A child moves to its parent's node, away from there, and ahead of the parent."""
     child, other = parent.fork(), parent.fork()
     move(trio, parent.pid, 2)
     move(trio, child, 2, 1, 3, 2)
@@ -126,7 +126,7 @@ def test_one_that_fails_to_come_to_its_parent_ends(
     move(trio, child, source)
     set_fault(trio, node, fault)
     trio.try_run(3, "migrate", "2", child)
-    # Its parent sees it die, and so it must not live anywhere: check_empty.
+    # The parent sees the child die, so the child must not live anywhere: check_empty.
     assert parent.wait(child) == signal.SIGKILL
     assert parent.ask("poll") == ["none"]
 
@@ -166,7 +166,7 @@ else:
 
 
 def test_a_parent_moves_while_much_begins_and_ends(trio: Cluster) -> None:
-    """What stood for its child is gone each time before it comes again, and nothing else is."""
+    """The child's placeholder, and nothing else, is gone each time before the parent returns."""
     trio.python(1, MOVES_IN_A_STORM)
     check_empty(trio)
 
@@ -229,7 +229,7 @@ def test_a_daemon_dies(trio: Cluster, shell: Terminal, node: int) -> None:
 
 
 def test_a_shell_script(trio: Cluster) -> None:
-    """bash waits for what it has started before and after a move."""
+    """bash waits for the children that it has started before and after a move."""
     script = (
         "echo $$; for i in 1 2 3; do (read -r line <&3; exit $i) & pids+=($!); done; "
         "read -r line; uname -n; /bin/true; "
@@ -274,7 +274,7 @@ echo "end on $(uname -n)"
 
 
 def test_pipes_to_children_are_where_the_children_are(trio: Cluster) -> None:
-    """And the terminal that a child has from a parent leads home from wherever it was born."""
+    """A terminal that a child inherits also leads home, wherever the child was born."""
     script = f"rm -f /root/x.fifo; mkfifo /root/x.fifo; exec 3<>/root/x.fifo; {PIPES}"
     process = trio.ssi.person.start(
         ["ssi", "exec", "-c", str(trio.number), "1", "--", "bash", "-c", script],
@@ -302,7 +302,7 @@ def test_pipes_to_children_are_where_the_children_are(trio: Cluster) -> None:
 
 
 def test_a_node_dies(trio: Cluster) -> None:
-    """That of a child: its parent hears of it. That of the parent: the children are orphans."""
+    """If a child's node dies, the parent is told. If the parent's dies, children are orphans."""
     parent = Parent(trio)
     move(trio, parent.pid, 2)
     child = parent.fork()

@@ -12,7 +12,7 @@ from support.clusters import Cluster, stop_daemon, wait_until
 
 
 def burn(cluster: Cluster, node: int) -> str:
-    """Have `node` busy with two processes; return what kills them."""
+    """Keep `node` busy with two processes; return their PIDs."""
     script = "for i in 1 2; do setsid sh -c 'while :; do :; done' & echo $!; done 2>&1 </dev/null"
     return cluster.run(node, "sh", "-c", script.replace("& echo", ">/dev/null 2>&1 & echo"))
 

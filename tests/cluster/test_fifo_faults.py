@@ -30,7 +30,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def trio(own: Cluster) -> Iterator[Cluster]:
-    """They, all up."""
+    """The three nodes, all up."""
     own.restore(1, 2, 3)
     yield own
     own.restore(1, 2, 3)
@@ -45,7 +45,7 @@ def fifo(trio: Cluster) -> str:
 
 
 def is_broken(actor: Actor, writing: int) -> bool:
-    """Tell whether nobody reads."""
+    """Tell whether the FIFO has no reader."""
     with pytest.raises(Refused) as caught:
         actor.do("write", writing, "to nobody")
     return caught.value.number == errno.EPIPE
@@ -72,7 +72,7 @@ def test_the_writers_node_dies(trio: Cluster, fifo: str, home: str) -> None:
         trio.crash(3)
         assert waiting.result() == ""
         assert polling.result() & select.POLLHUP
-        # And from others it is read as ever.
+        # The reader still receives data from other writers.
         with acting(trio, 2) as [other]:
             again = other.write(fifo).result()
             other.do("write", again, "after")
@@ -131,7 +131,7 @@ def test_an_open_waits_on_when_the_pipe_dies(trio: Cluster, fifo: str) -> None:
 
 
 def test_a_reader_dies_with_its_node(trio: Cluster, fifo: str) -> None:
-    """It waits for data, and takes none along."""
+    """The reader dies while it waits for data, and consumes none."""
     with acting(trio, 1, 2, 3) as [writer, stayer, leaver]:
         leaving, writing = connect(fifo, leaver, writer)
         staying = stayer.read(fifo).result()
@@ -149,7 +149,7 @@ def test_a_reader_dies_with_its_node(trio: Cluster, fifo: str) -> None:
 def test_daemons_are_killed_in_every_phase(
     trio: Cluster, fifo: str, victims: tuple[int, ...]
 ) -> None:
-    """The pipe is on node 1; what node 2 does waits for the next daemons, and is done once."""
+    """The pipe is on node 1; each call of node 2 waits for the next daemons, and is done once."""
 
     def kill() -> None:
         for node in victims:
@@ -204,7 +204,7 @@ def ends_of(cluster: Cluster, node: int) -> str:
 
 KILLS = 6
 
-# Until it has been enough, and says how much it was.
+# Writes until the file FIFO.enough exists, and prints how much it wrote.
 STREAM = """
 import os, sys
 fd, number = os.open(sys.argv[1], os.O_WRONLY), 0
@@ -222,10 +222,10 @@ def answers(cluster: Cluster, node: int) -> bool:
 
 
 def test_a_stream_while_daemons_are_killed(trio: Cluster, fifo: str) -> None:
-    """Every byte comes once and in order, whoever is killed."""
+    """Every byte comes once and in order, whichever daemon is killed."""
     chance = random.Random(SEED)
     trio.run(1, "touch", f"{fifo}.got")
-    # No daemon's children: those go with it.
+    # Detach the processes: a daemon's commands end with the daemon.
     script = '(setsid python3 -c "$0" $1) >/dev/null 2>&1 </dev/null &'
     trio.run(2, "sh", "-c", script, STREAM, fifo)
     script = "(setsid sh -c 'cat $0 >$0.got; touch $0.done' $0) >/dev/null 2>&1 </dev/null &"

@@ -195,7 +195,7 @@ def test_poll(fifo: str, pair: tuple[Actor, Actor]) -> None:
     writer.do("close", writing)
 
 
-# Each line is as long as may be written at once, and says who wrote it.
+# Each line has the size of the largest atomic write, and names its writer.
 WRITE = """
 import os, sys
 fd = os.open(sys.argv[1], os.O_WRONLY)
@@ -212,7 +212,7 @@ def test_many_writers_write_whole_lines(trio: Cluster, fifo: str, actors: dict[i
     names = [f"{node}-{number}" for node in NODES for number in range(2)]
     with ThreadPoolExecutor() as pool:
         reading = pool.submit(trio.run, 2, "cat", fifo)
-        # Some would have ended before others begin.
+        # Without this descriptor some writers would have ended before others begin.
         last = actors[3].write(fifo).result()
         writing = [
             pool.submit(trio.python, int(name[0]), WRITE, fifo, name, str(LINES)) for name in names
@@ -231,7 +231,7 @@ def test_many_writers_write_whole_lines(trio: Cluster, fifo: str, actors: dict[i
 
 
 def test_readers_come_and_go(fifo: str, actors: dict[int, Actor]) -> None:
-    """What one reader leaves in the pipe another finds, once and in order."""
+    """The next reader finds the data that a reader leaves in the pipe, once and in order."""
     reading, writing = connect(fifo, actors[2], actors[1])
     got: Counter[str] = Counter()
     for number in range(30):
@@ -290,7 +290,7 @@ def test_however_it_was_made(trio: Cluster, actors: dict[int, Actor], make: str)
     trio.run(1, "rm", f"{path}.new")
     actors[1].do("write", other, "unlinked")
     assert actors[2].do("read", reading, 100) == "unlinked"
-    # A new one of that name is another FIFO.
+    # A new FIFO of the same name has another pipe.
     trio.run(3, "mkfifo", path)
     assert refuses(errno.ENXIO, actors[3], "open", path, os.O_WRONLY | os.O_NONBLOCK)
     trio.run(2, "rm", path)

@@ -11,7 +11,7 @@ import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
 
-# Somebody: says its PID and that of its other thread, then which signals come, with their values.
+# The target: prints its PID and its other thread's, then each signal that comes, with its value.
 TARGET = """\
 import os, signal, sys, threading
 signals = {signal.SIGUSR1, signal.SIGUSR2, signal.SIGRTMIN}
@@ -29,7 +29,7 @@ while True:
     print(info.si_signo, info.si_pid, info.si_uid, flush=True)
 """
 
-# Makes calls as somebody; prints what each gives, or the name of its error.
+# Makes calls as a given user; prints the result of each call, or the name of its error.
 CALLS = """\
 import ctypes, errno, os, resource, signal, struct, sys
 uid, pid = map(int, sys.argv[1:])
@@ -82,12 +82,12 @@ class Target:
         self.pid, self.thread = map(int, self.next_line().split())
 
     def next_line(self) -> str:
-        """Return the next line that it says."""
+        """Return the process's next line of output."""
         assert self._process.stdout
         return self._process.stdout.readline().decode()
 
     def end(self) -> None:
-        """End it."""
+        """End the process."""
         self.cluster.try_run(self.node, "kill", "-9", str(self.pid))
         self._process.wait()
 
@@ -101,12 +101,12 @@ def alices(trio: Cluster) -> Iterator[Target]:
 
 
 def calls(cluster: Cluster, node: int, uid: int, pid: int, *words: str) -> list[str]:
-    """Make the calls `words` on `node` as user `uid`; return what each gave."""
+    """Make the calls `words` on `node` as user `uid`; return their results."""
     script = CALLS + "".join(f"attempt(lambda: {word})\n" for word in words)
     return cluster.python(node, script, str(uid), str(pid)).splitlines()
 
 
-# One by one, each on what those before have left.
+# The calls run in order, each on the state that the earlier calls have left.
 ATTRIBUTES = (
     "os.sched_getaffinity(pid)", "os.sched_setaffinity(pid, {0})", "os.sched_getaffinity(pid)",
     "os.sched_setaffinity(pid, {63})", "raw(203, pid, 8, None)", "raw(204, pid, 8, None)",
@@ -260,19 +260,19 @@ class Holder:
         assert self.next_line() == "no child\n"
 
     def next_line(self) -> str:
-        """Return the next line that it says."""
+        """Return the process's next line of output."""
         assert self._process.stdout
         return self._process.stdout.readline().decode()
 
     def send(self, number: int) -> str:
-        """Send a signal by its descriptor; return what came of it."""
+        """Send a signal by the pidfd; return the result."""
         assert self._process.stdin
         self._process.stdin.write(f"{number}\n".encode())
         self._process.stdin.flush()
         return self.next_line()
 
     def wait(self) -> None:
-        """Have it wait for the end of the process, which comes."""
+        """Make HOLDS wait for the end of the process, which must come."""
         assert self._process.stdin
         self._process.stdin.close()
         self._process.stdin = None
@@ -317,7 +317,7 @@ def test_a_thread_has_no_descriptor(trio: Cluster, alices: Target) -> None:
     assert calls(trio, 1, ALICE, alices.thread, "os.pidfd_open(pid)") == ["EINVAL"]
 
 
-# One without a terminal or the daemon's pipes, which sends a signal for each it gets.
+# A process without a terminal or the daemon's pipes, which sends a signal for each it gets.
 DETACHED = """\
 import os, select, signal, sys
 fd = os.pidfd_open(int(sys.argv[1]))
@@ -348,7 +348,7 @@ def test_a_descriptor_outlives_daemons(trio: Cluster, alices: Target) -> None:
 
 
 def test_a_descriptor_of_a_process_that_runs_elsewhere_still(trio: Cluster) -> None:
-    """Of its ghost's node, by which it is stopped as well."""
+    """The pidfd leads to the ghost's node, and can stop the process as well."""
     script = "onnode 3 sleep 1000 </dev/null >/dev/null 2>&1 & echo $!"
     pid = int(trio.run(1, "sh", "-c", script))
     wait_until(lambda: trio.run(2, "where_pid", str(pid)) == "3\n", "it runs there")

@@ -13,7 +13,7 @@ from support.clusters import Cluster, Result, kill_daemon, wait_until
 SLEEP = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
 ALICE, BOB = 1001, 1002
 
-# Moves itself, by threads too; each line says what came of it and where it is.
+# Moves itself, by threads too; each line gives a move's result and the current node.
 SELF = """\
 import os, signal, sys, threading, ssi.api
 def go(node):
@@ -78,12 +78,12 @@ def goto(cluster: Cluster, at: int, pid: str, target: int | str) -> Result:
 
 
 def is_at(cluster: Cluster, pid: str, target: int) -> bool:
-    """Tell whether all nodes say that it is on `target`, by two ways."""
+    """Tell whether all nodes say that the process is on `target`, by two ways."""
     for node in (1, 2, 3):
         assert cluster.run(node, "where_pid", pid) == f"{target}\n"
 
     def says(node: int) -> bool:
-        # Where it was may be cached for a second by who is neither its old nor its new node.
+        # A node that is neither source nor target may cache the old place for a second.
         return cluster.run(node, "cat", f"/proc/{pid}/where") == f"{target}\n"
 
     for node in (1, 2, 3):
@@ -148,8 +148,8 @@ def test_written_by_itself(trio: Cluster) -> None:
     ]  # fmt: skip
     assert lines[-1].startswith("CannotMove descriptor ")
     assert "is a TCP socket that listens on port" in lines[-1]
-    # Each was one move, also those that failed, be it for what cannot come: the other node makes
-    # ready while that is looked for. A write that begins again begins no other.
+    # Each request was one move, even if an obstacle made it fail: the target prepares while the
+    # source looks for obstacles. A restarted write starts no second move.
     log = trio.ssi("logs", "-c", str(trio.number), "-n", "400")
     moves = [line for line in log.splitlines() if f": process {pid} to node" in line]
     assert len(moves) == 7 + 2 + 1 + 1

@@ -102,7 +102,7 @@ class Reader:
         return terminal
 
     def _line(self, screen: Terminal, line: str) -> str:
-        """Type a line; return what is printed until the shell asks again."""
+        """Type a line; return the output up to the shell's next prompt."""
         begin = len(screen.shown)
         screen.type(f"{line}\r")
         screen.expect(TAKEN)
@@ -110,7 +110,7 @@ class Reader:
         return read_output(screen.shown[begin:])
 
     def type(self, step: Step) -> None:
-        """Type the command of `step`, and compare what it prints."""
+        """Type the command of `step`, and compare its output."""
         screen = self.screen(step.node)
         self.finish(step.node)
         self._waiting[step.node] = step, len(screen.shown)
@@ -124,11 +124,11 @@ class Reader:
             self.finish(step.node)
 
     def has(self, path: str) -> bool:
-        """Tell whether the cluster's root has it."""
+        """Tell whether `path` exists on the cluster's root."""
         return self.cluster.try_run(1, "test", "-e", path).status == 0
 
     def finish(self, node: int) -> None:
-        """See the command that was typed there last to its end."""
+        """Wait for the end of the last command typed on `node`."""
         if node not in self._waiting:
             return
         step, begin = self._waiting.pop(node)
@@ -152,12 +152,12 @@ class Reader:
             assert status == "0", f"{PAGE}:{step.line}: status {status}: {printed}"
 
     def finish_all(self) -> None:
-        """See all to its end."""
+        """Wait for the end of all commands."""
         for node in list(self._waiting):
             self.finish(node)
 
     def forget(self, node: int) -> None:
-        """What was typed there has ended with its node."""
+        """Forget the commands that have ended with their node."""
         self._waiting.pop(node, None)
 
     def _is_as_printed(self, step: Step, printed: str) -> bool:
@@ -185,7 +185,7 @@ class Reader:
 
 
 def read_output(shown: str) -> str:
-    """Return what a command printed, of all that was shown since it was typed."""
+    """Extract a command's output from the text shown since the command was typed."""
     _, _, rest = shown.partition("\x1b[?2004l\r")
     return CODES.sub("", rest.rpartition("\x1b[?2004h")[0]).replace("\r", "")
 
@@ -219,7 +219,7 @@ def move_the_demo(_reader: Reader, screen: Terminal) -> None:
 
 
 def end_the_demo(reader: Reader, screen: Terminal) -> None:
-    """See it go on, and end it by its key."""
+    """See the demo go on, and end the demo by its key."""
     screen.expect(r"node 1: \w+\r\n")
     screen.type("q")
     reader.finish(1)
@@ -246,7 +246,7 @@ def hear_of_the_job(reader: Reader, _screen: Terminal) -> None:
 
 
 def watch_syslogs(reader: Reader, screen: Terminal) -> None:
-    """See what node 2 has logged, and press Ctrl-C."""
+    """See node 2's log line, and press Ctrl-C."""
     screen.expect("hello")
     screen.type("\x03")
     reader.finish(1)
@@ -309,9 +309,9 @@ SECTIONS = read_sections()
 
 @pytest.fixture(scope="module")
 def reader(person: Person, images: Images) -> Iterator[Reader]:
-    """A reader who has built all images, and kernel and ramdisk of his own in ~/my.
+    """A reader who has built all images, with a private kernel and ramdisk in ~/my.
 
-    His home is another one than that of the other tests: no cluster runs there but the page's.
+    The reader's home is apart from that of the other tests: only the page's cluster runs there.
     """
     home = person.home / "reader"
     ssi = Ssi(Person(home, person.top, person.uid), images)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The port on which the nodes' daemons talk: who is no daemon is refused, and does no harm."""
+"""The port on which the nodes' daemons talk: any other client is refused, and does no harm."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ print(json.dumps(said))
 
 
 def ask(cluster: Cluster, *, lines: list[str], uid: int = 0, **order: Any) -> list[Any]:  # noqa: ANN401
-    """Have a program on node 1 say `lines` to the daemon of node 2; return what came back."""
+    """Send `lines` from a program on node 1 to the daemon of node 2; return the answers."""
     script = f"ORDER = {json.dumps({'to': 2, 'lines': lines, **order})!r}\n{STRANGER}"
     if uid:
         script = f"import os\nos.setuid({uid})\n{script}"
@@ -69,7 +69,7 @@ def ask(cluster: Cluster, *, lines: list[str], uid: int = 0, **order: Any) -> li
 
 
 def log(cluster: Cluster, node: int = 2) -> str:
-    """Return what the daemon of `node` has logged."""
+    """Return the log of the daemon of `node`."""
     words = "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--"
     return cluster.ssi(*words, "cat", "/run/ssi/ssid.log")
 

@@ -13,7 +13,7 @@ SERVICE = "/usr/local/sbin/service-of-test"
 RUNS = "/var/tmp/runs"
 EVENTS = "/var/tmp/events"
 
-# Says where and when it runs. As a process it bears a name of its own.
+# The service notes where and when it runs. Its process has a name of its own.
 SERVICE_TEXT = f"""\
 #!/bin/sh
 echo "$SSI_NODE $1" >>{RUNS}
@@ -111,7 +111,7 @@ def test_the_next_init_node_takes_over(trio: Cluster) -> None:
     left = sorted({1, 2, 3} - {first})
     wait_until(lambda: {row["init_node"] for row in trio.nodes().values()} == {left[0]},
                "there is another init node")  # fmt: skip
-    # What had been run to its end is not run again; what still ran is.
+    # The new init node restarts the entries that were still running, but no finished entry.
     wait_until(lambda: services(trio) == [(left[0], "a"), (left[0], "b")], "services run there")
     assert sorted(read(trio, RUNS)) == sorted(
         ["waited", f"{first} a", f"{first} b", f"{left[0]} a", f"{left[0]} b"]

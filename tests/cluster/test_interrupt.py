@@ -60,7 +60,7 @@ class Starting:
             time.sleep(0.0005)
 
     def left(self) -> list[object]:
-        """Return what there is of the cluster."""
+        """Return the remains of the cluster."""
         files = [path for path in (self.state, self.runtime) if path.exists()]
         now = self._ssi.person.processes()
         return [*files, *(words for pid, words in now.items() if pid not in self._before)]
@@ -107,7 +107,7 @@ def test_a_start_whose_client_is_killed_ends(ssi: Ssi, moment: str) -> None:
     wait_until(
         lambda: not [one for one in starting.left() if isinstance(one, str)], "no process is left"
     )
-    # Whom nobody could tell to tidy up left files, and nothing that hinders.
+    # A process killed without the chance to tidy up leaves files, but none that hinders.
     ssi("clean", *(["--kept", str(NUMBER)] if (starting.state / "root.img").exists() else []))
     assert starting.left() == []
 
@@ -117,7 +117,7 @@ def test_a_start_whose_client_is_killed_ends(ssi: Ssi, moment: str) -> None:
 def test_an_add_that_ends_leaves_the_others_alone(
     trio: Cluster, moment: str, how: signal.Signals
 ) -> None:
-    # Those who cannot see a member get no further than to their own ring.
+    # Nodes that cannot see a member get no further than their own ring.
     trio.ssi("net", "-c", str(trio.number), "partition", "1-3", "4,5")
     words = ["ssi", "add", str(trio.number), "4", "5"]
     adding = trio.ssi.person.start(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
@@ -152,7 +152,7 @@ def test_two_clusters_do_not_see_each_other(pair: tuple[Cluster, Cluster]) -> No
         name = str(cluster.number)
         assert cluster.sees_all(1, 2)
         cluster.run(1, "sh", "-c", f"echo {name} >/root/cluster; hostname >>/root/cluster")
-        # The same addresses in both, and each reaches its own.
+        # Both clusters have the same addresses, and each reaches its own nodes.
         assert re.search(r"192\.168\.50\.2\b", cluster.run(1, "getent", "hosts", "node2"))
         cluster.run(1, "ping", "-c", "1", "-W", "5", "node2")
     for cluster in pair:

@@ -19,7 +19,7 @@ NOBODY = 65534
 
 @pytest.fixture
 def key() -> int:
-    """A key that nobody uses."""
+    """An unused key."""
     return next(_keys)
 
 
@@ -61,7 +61,7 @@ def test_waiting_at_a_queue(trio: Cluster, key: int) -> None:
         assert third.result() == [9, "for any"]
         three.do("msgsnd", queue, 4, "for two")
         assert waiting.result() == [4, "for two"]
-        # It is full, and somebody makes room.
+        # The queue is full, and a receiver makes room.
         for _ in range(2):
             one.do("msgsnd", queue, 1, "y" * 8192)
         full = three.begin("msgsnd", queue, 2, "z" * 8192)
@@ -69,7 +69,7 @@ def test_waiting_at_a_queue(trio: Cluster, key: int) -> None:
         assert refused(lambda: three.do("msgsnd", queue, 2, "z", NOWAIT)) == "EAGAIN"
         assert two.do("msgrcv", queue)[0] == 1
         assert full.result() == 0
-        # Waiting is over when it is removed, wherever.
+        # Removing the queue, from any node, ends the wait.
         waiting = two.begin("msgrcv", queue, 77)
         local = one.begin("msgrcv", queue, 77)
         waiting.wait_blocked()
@@ -78,7 +78,7 @@ def test_waiting_at_a_queue(trio: Cluster, key: int) -> None:
         assert refused(waiting.result) == refused(local.result) == "EIDRM"
         assert refused(lambda: two.do("msgsnd", queue, 1, "")) == "EINVAL"
         assert refused(lambda: two.do("msgget", key, 0)) == "ENOENT"
-        # The key is free, and the next who wants one has it at home.
+        # The key is free, and the next creator's node becomes the home.
         again = two.do("msgget", key)
         assert again != queue
         assert one.do("msgget", key) == again
@@ -151,7 +151,7 @@ print(libc.msgget(key, 0o1600))
 
 
 def test_a_key_is_given_back_in_time(trio: Cluster, key: int) -> None:
-    """Removed and made at once it is known to all; here and elsewhere in turns."""
+    """All nodes know a key that is removed and recreated at once, on one node after another."""
     for node, other in ((1, 2), (2, 3)):
         queue = int(trio.python(node, AGAIN, str(key)))
         with using(trio, other) as [actor]:
@@ -183,7 +183,7 @@ def test_waiting_is_interrupted(trio: Cluster, key: int, kind: str) -> None:
             waiting.wait_blocked()
             other.interrupt(waiting)
             assert refused(waiting.result) == "EINTR"
-        # Stopped, it takes nothing; going on, a queue's waiter waits on.
+        # A stopped waiter takes nothing; when continued, a queue's waiter waits on.
         waiting = other.begin(*words)  # type: ignore[arg-type]
         waiting.wait_blocked()
         trio.run(2, "kill", "-STOP", str(other.pid))
@@ -195,7 +195,7 @@ def test_waiting_is_interrupted(trio: Cluster, key: int, kind: str) -> None:
             assert waiting.result() == [5, "at last"]
         else:
             assert refused(waiting.result) == "EINTR"
-        # Killed, it takes nothing.
+        # A killed waiter takes nothing.
         waiting = other.begin(*words)  # type: ignore[arg-type]
         waiting.wait_blocked()
         other.kill()
@@ -224,7 +224,7 @@ def test_undo_of_other_nodes_processes(trio: Cluster, key: int) -> None:
         two.unlock(given)
         first, second = (three, home) if three_first(waiting, local) else (home, three)
         assert home.do("semctl", given, 0, GETVAL) == 0
-        # It ends without having given it back.
+        # The process ends without releasing the semaphore.
         first.kill()
         (local if second is home else waiting).result()
         if second is home:
@@ -234,7 +234,7 @@ def test_undo_of_other_nodes_processes(trio: Cluster, key: int) -> None:
 
 
 def three_first(three: object, home: object) -> bool:
-    """Tell who of two has got the lock."""
+    """Tell whether `three` has got the lock, rather than `home`."""
     wait_until(lambda: three.is_done or home.is_done, "one has it")  # type: ignore[attr-defined]
     return bool(three.is_done)  # type: ignore[attr-defined]
 
@@ -277,7 +277,7 @@ def test_all_are_counted_and_removed_by_index(trio: Cluster, key: int) -> None:
             "pages allocated 6",
         ):  # fmt: skip
             assert line in used, used
-        # Who may not read one is not told of it.
+        # A user who may not read an object does not see it listed.
         actors[2].do("become", NOBODY)
         found = [actors[2].begin("semctl", index, 0, SEM_STAT) for index in range(4)]
         assert {str(refused(one.result)) for one in found[:3]} == {"EACCES"}
@@ -300,7 +300,7 @@ while libc.msgrcv(queue, room, ctypes.c_size_t(100), ctypes.c_long(1), 0) > 0:
 
 
 def test_a_process_moves_while_it_waits(trio: Cluster, key: int) -> None:
-    """Which node's the queue is makes no difference, before and behind the move."""
+    """The queue's home makes no difference, before or after the move."""
     with using(trio, 1) as [home]:
         queue = home.do("msgget", key)
         script = '(setsid python3 -c "$0" $1) >/dev/null 2>&1 </dev/null & '

@@ -26,7 +26,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def trio(own: Cluster) -> Iterator[Cluster]:
-    """They, all up."""
+    """The three nodes, all up."""
     own.restore(1, 2, 3)
     yield own
     own.restore(1, 2, 3)
@@ -34,7 +34,7 @@ def trio(own: Cluster) -> Iterator[Cluster]:
 
 @pytest.fixture
 def key() -> int:
-    """A key that nobody uses."""
+    """An unused key."""
     return next(_keys)
 
 
@@ -49,7 +49,7 @@ def refused(action: Callable[[], object]) -> str:
 def test_daemons_are_killed_in_every_phase(
     trio: Cluster, key: int, victims: tuple[int, ...]
 ) -> None:
-    """The objects are on node 1; what node 2 does waits for the next daemons, and is done once."""
+    """The objects are on node 1; each call of node 2 waits for the next daemons, and runs once."""
 
     def kill() -> None:
         for node in victims:
@@ -78,7 +78,7 @@ def test_daemons_are_killed_in_every_phase(
         kill()
         other.unlock(given)
         assert local.result() == 0
-        # Each is done once, whenever the daemons are killed.
+        # Each call is done once, whenever the daemons are killed.
         sending = other.begin("flow", queue, 60)
         taking = home.begin("take", queue, 60)
         for _ in range(3):
@@ -87,7 +87,7 @@ def test_daemons_are_killed_in_every_phase(
         assert taking.result() is True
         other.do("rmid", QUEUE, queue)
         home.unlock(given)
-        # Whoever ends while there is no daemon gives back what it has.
+        # A process that ends while there is no daemon still releases its semaphores.
         other.lock(given).result()
         kill()
         other.kill()
@@ -123,7 +123,7 @@ def test_the_queues_node_dies(trio: Cluster, key: int) -> None:
         for gone in (forgotten, removed):
             assert refused(lambda gone=gone: one.do("msgsnd", gone, 1, "")) == "EINVAL"  # type: ignore[misc]
         assert refused(lambda: two.do("msgget", key + 0x100, 0)) == "ENOENT"
-        # The node is back, gives other identifiers, and uses what was its own.
+        # The node is back, gives other identifiers, and uses its former objects.
         trio.restore(1, 2, 3)
         with using(trio, 3) as [back]:
             assert back.do("msgget", key, 0) == queue
@@ -137,7 +137,8 @@ def test_the_semaphores_node_dies(trio: Cluster, key: int) -> None:
     with using(trio, 3, 1, 2) as [home, one, two]:
         given = home.do("semget", key, 3)
         home.do("setall", given, [1, 1, 7])
-        # The first is the dead node's, the second is another's, who waits for the first.
+        # The dying node holds the first semaphore, and another node the second. A process waits for
+        # the first.
         home.lock(given, 0).result()
         one.lock(given, 1).result()
         assert two.do("getall", given, 3) == [0, 0, 7]
@@ -150,7 +151,7 @@ def test_the_semaphores_node_dies(trio: Cluster, key: int) -> None:
         assert waiting.result() == 0
         assert one.do("getall", given, 3) == [0, 0, 5]
         assert one.do("semget", key, 3, 0) == given
-        # What the living have to undo is undone when they end, and not before.
+        # The undo of a surviving process is applied when the process ends, and not before.
         assert not third.is_done
         one.kill()
         assert third.result() == 0
@@ -168,7 +169,7 @@ def test_one_home_after_the_other_dies(trio: Cluster, key: int) -> None:
             second.do("msgsnd", queue, 1, "two")
             trio.crash(1)
             third.do("msgsnd", queue, 1, "three")
-            # Node 2 has them now.
+            # Node 2 has the objects now.
             trio.crash(2)
             assert [third.do("msgrcv", queue)[1] for _ in range(3)] == ["one", "two", "three"]
         assert third.do("semctl", given, 0, GETVAL) == 0
@@ -215,7 +216,7 @@ def test_a_stream_goes_on_when_its_home_dies(trio: Cluster, key: int) -> None:
 
 
 def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
-    """As if it had died, and nothing that waits there keeps it from leaving."""
+    """Leaving has the effect of a death, and no waiting call keeps the node from leaving."""
     with using(trio, 3, 1) as [home, other], using(trio, 2) as [two]:
         queue, given = home.do("msgget", key), home.do("semget", key, 1)
         two.do("msgsnd", queue, 1, "kept")

@@ -15,8 +15,8 @@ CONFIGS = "/etc/spawndaemon.d"
 STARTS = "/var/tmp/kept-starts"
 TWICE = "/var/tmp/kept-twice"
 
-# Says where it runs, and when somebody else has its name at the same moment. The lock is the
-# cluster's, and the kernel gives it back for who dies.
+# The service notes where it runs, and when another process has its name at the same moment. The
+# lock is clusterwide, and the kernel releases the lock of a dead process.
 SERVICE = f"""\
 #!/bin/bash
 exec 9>>/var/tmp/kept-lock.$1
@@ -75,7 +75,7 @@ def register(cluster: Cluster, name: str, *options: str, node: int = 1, **more: 
 
 
 def slots(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return what is registered, as the highest node knows it."""
+    """Return the registered slots, as the highest node knows them."""
     listing = cluster.run(max(cluster.nodes()), "spawndaemon", "-L", "-v", "machine", "processes")
     found: list[dict[str, Any]] = json.loads(listing)
     return found
@@ -142,14 +142,14 @@ def test_daemons_die_and_nothing_is_started_twice(trio: Cluster) -> None:
         kill_daemon(trio, node)
     assert [wait_running(trio, f"on{node}") for node in (1, 2, 3)] == before
     assert len(read(trio, STARTS)) == 3
-    # What ended while no daemon was there to see it runs again, too.
+    # keepalive also restarts a program that ended while no daemon was running.
     kill_daemon(trio, 2)
     trio.run(2, "sh", "-c", "SSI_PROC=local pkill -f ^kept-on2; true")
     wait_until(lambda: slot(trio, "on2")["errors"] == 1, "its end is noticed")
     wait_running(trio, "on2")
 
 
-# Registers one service after the other, and says of each that it is done.
+# Registers one service after the other, and reports each registration.
 REGISTER = f"""\
 for name in $(seq 100 160); do
     sed "s/NAME/$name/" {CONFIGS}/any >/run/$name
@@ -171,7 +171,7 @@ def test_the_registering_node_dies_in_any_phase(trio: Cluster, role: str) -> Non
     done += registering.communicate(timeout=60)[0].decode().split()
     wait_until(lambda: all(slot["state"] == "ok" for slot in slots(trio)), "all run")
     names = [slot["args"][0] for slot in slots(trio)]
-    # The last one may have been registered without a word of it.
+    # The last service may have been registered without a report.
     assert names[: len(done)] == done
     assert len(names) <= len(done) + 1
     # A program of the dead node counts as running until keepalive hears of that death.
@@ -229,7 +229,7 @@ def test_only_what_floats_is_moved(trio: Cluster) -> None:
     node, number = wait_running(trio, "floats")
     other = max({1, 2, 3} - {node})
     trio.run(1, "migrate", str(other), str(number))
-    # Its home dies, and it lives on: it is followed there, and not started anew.
+    # The program outlives its home: keepalive follows the program, and does not restart it.
     trio.crash(node)
     wait_until(lambda: slot(trio, "floats")["node"] == other, "it is followed")
     assert wait_running(trio, "floats") == (other, number)
@@ -298,8 +298,8 @@ def test_it_is_stopped_and_goes_on(trio: Cluster) -> None:
 def test_what_is_registered_outlives_the_cluster(ssi: Ssi, trio: Cluster) -> None:
     register(trio, "one")
     register(trio, "two")
-    # One that runs and is registered no more, followed by a daemon that has never known it, does
-    # not keep its node from leaving.
+    # A running program that is no longer registered, and that the restarted daemon has never known,
+    # does not keep its node from leaving.
     here = wait_running(trio, "two")[0]
     trio.run(1, "spawndaemon", "-s", str(slot(trio, "two")["slot"]))
     kill_daemon(trio, here)

@@ -40,7 +40,7 @@ stat -c %a /usr/bin/restart
 
 @pytest.fixture
 def ssi(person: Person, images: Images) -> Iterator[Ssi]:
-    """Of a person who has built the images himself: only with those a root is renewed."""
+    """`ssi` of a person with self-built images: only such images renew a root."""
     ssi = Ssi(Person(person.home / "keeper", person.top, person.uid), images)
     make_home(ssi.person)
     yield ssi

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes whose memory follows: they go on before it has come, and all of it comes."""
+"""Processes whose memory follows: they resume before their pages arrive, and all pages arrive."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ migrate "$1" "$0" && onnode "$1" env SSI_PROC=local pkill -STOP -x pager
 """
 GO_ON = ("env", "SSI_PROC=local", "pkill", "-CONT", "-x", "pager")
 SERVER = "env SSI_PROC=local pkill -9 -x ssi-pages"
-# There are two of it: who brings the pages is the other one's child.
+# There are two pager processes: the child fetches the pages.
 BRINGER = """
 export SSI_PROC=local
 for pid in $(pgrep -x pager); do pkill -9 -x pager -P $pid; done
@@ -45,7 +45,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 def held(
     cluster: Cluster, what: str, mib: int = MIB
 ) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
-    """Have PROGRAM run on node 1; give its PID, and who sees its end."""
+    """Run PROGRAM on node 1; yield its PID, and the host's command that sees its end."""
     with cluster.start_python(1, PROGRAM.read_text(), what, str(mib)) as process:
         assert process.stdout
         pid = process.stdout.readline().decode().strip()
@@ -56,13 +56,13 @@ def held(
 
 
 def read_all(process: subprocess.Popen[bytes]) -> list[str]:
-    """Return what it said behind its PID."""
+    """Return the program's output after its PID."""
     assert process.stdout
     return process.stdout.read().decode().splitlines()
 
 
 def is_missing(cluster: Cluster, node: int, pid: str) -> bool:
-    """Tell whether something of its memory is not there yet."""
+    """Tell whether some of the process's memory has not arrived yet."""
     words = ("grep", "-q", "^VmFlags.* um", f"/proc/{pid}/smaps")
     return cluster.try_run(node, *words).status == 0
 
@@ -79,7 +79,7 @@ def test_all_of_it_is_there(trio: Cluster, what: str) -> None:
         trio.run(3, "migrate", "2", pid)
         assert read_all(process) == [f"{what} on node2: 0 wrong"]
         assert process.wait() == 0
-    # Or nothing of this was to be seen.
+    # The test proves nothing unless the pages followed the process.
     assert f"pages of process {pid} follow" in trio.ssi("logs", "-c", str(trio.number), "2")
 
 
@@ -111,7 +111,7 @@ def test_on_and_home_at_once(trio: Cluster) -> None:
 
 
 def start_alone(cluster: Cluster, mib: int) -> str:
-    """Have it wait on node 1, with what it says in a file; return its PID."""
+    """Start a waiting PROGRAM on node 1, with its output in a file; return its PID."""
     script = 'setsid python3 -c "$0" wait "$1" >/root/said 2>&1 </dev/null & echo $!'
     pid = cluster.run(1, "sh", "-c", script, PROGRAM.read_text(), str(mib)).strip()
     wait_said(cluster, f"{pid}\n")
@@ -119,7 +119,7 @@ def start_alone(cluster: Cluster, mib: int) -> str:
 
 
 def wait_said(cluster: Cluster, text: str) -> None:
-    """Wait until it has said so."""
+    """Wait until the program has printed the given text."""
     wait_until(lambda: cluster.try_run(1, "cat", "/root/said").out == text, f"it says {text!r}")
 
 
@@ -141,7 +141,7 @@ def test_whole(trio: Cluster) -> None:
         assert read_all(process) == ["wait on node2: 0 wrong"]
 
 
-# Kills CRIU when it has somebody send, or soon after that.
+# Kills CRIU when CRIU has started the process that sends the pages, or soon after that.
 KILL_SENDER = """
 migrate -w 2 "$0" >/root/refused 2>&1 &
 export SSI_PROC=local
@@ -158,12 +158,12 @@ def test_who_has_it_sent_is_killed(trio: Cluster) -> None:
         with held(trio, "wait", MANY_MIB) as (pid, process):
             moved = trio.try_run(1, "sh", "-c", KILL_SENDER, pid).status == 0
             if trio.try_run(3, "where_pid", pid).out not in {"1\n", "2\n"}:
-                # It was killed in the moment in which what sends was made of it.
+                # CRIU was killed just as the sender was being made from the process.
                 assert process.wait() == 128 + 9
                 continue
             trio.run(3, "kill", "-USR1", pid)
             if not moved:
-                # It looks as soon as it is on another node.
+                # The program checks its memory as soon as it is on another node.
                 assert trio.run(1, "where_pid", pid) == "1\n"
                 trio.run(1, "migrate", "2", pid)
             assert read_all(process) == ["wait on node2: 0 wrong"]
@@ -177,7 +177,7 @@ def test_daemons_are_killed_while_it_comes(trio: Cluster) -> None:
     for node in (1, 2):
         kill_daemon(trio, node)
     wait_until(lambda: trio.try_run(3, "where_pid", pid).out == "2\n", "others know of it")
-    # It may not move on before all is there.
+    # The process may not move on before all its pages have arrived.
     words = ["ssi", "exec", "-c", str(trio.number), "3", "--", "migrate", "3", pid]
     with trio.ssi.person.start(words, stdin=subprocess.DEVNULL) as moving:
         with pytest.raises(subprocess.TimeoutExpired):
@@ -195,7 +195,7 @@ def test_what_has_its_memory_is_killed(trio: Cluster, node: int, script: str) ->
         trio.run(1, "sh", "-c", STOP, pid, "2")
         trio.run(node, "sh", "-c", script)
         trio.try_run(2, *GO_ON)
-        # It may not go on with zeros: nothing is said of them.
+        # The process must die without a report, and not go on with zeroed pages.
         assert read_all(process) == []
         assert process.wait() == 128 + 9
 

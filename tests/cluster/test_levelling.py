@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The load leveller: work spreads over the nodes by itself, and who is to stay stays."""
+"""The load leveller: work spreads over the nodes by itself, and exempt processes stay."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ ALL = {"node1", "node2", "node3"}
 
 
 def start(cluster: Cluster, node: int, command: str, *, below: str = "bash-ll") -> list[int]:
-    """Run `command`, which prints the PIDs of what it leaves behind."""
+    """Run `command`, which prints the PIDs of the processes that it leaves behind."""
     return [int(word) for word in cluster.run(node, below, "-c", command).split()]
 
 
@@ -100,7 +100,7 @@ def why(cluster: Cluster, pid: int) -> str:
 
 @pytest.fixture
 def calm_trio(trio: Cluster) -> Cluster:
-    """The cluster, when what earlier tests have left is forgotten."""
+    """The cluster, once the load of earlier tests is forgotten."""
     wait_until(
         lambda: all(one["wanted"] < 0.3 for one in json.loads(trio.run(1, "loads", "--json"))),
         "nobody has anything to do",
@@ -257,7 +257,7 @@ def test_a_node_dies_and_a_daemon(calm_trio: Cluster) -> None:
 
 def test_a_node_short_of_memory_gives_some_away(calm_trio: Cluster) -> None:
     calm_trio.run(1, "sh", "-c", "cat >/var/tmp/fill.py", given=FILL.encode())
-    # Levelled, and begun where it is: bash-ll would let another node have it at once.
+    # The process is levelled but starts here: bash-ll would place it on another node at once.
     fill = "SSI_LOADLEVEL=1 SSI_PROC=local python3 /var/tmp/fill.py"
     pids = start(calm_trio, 1, fill, below="bash")
     try:
@@ -274,7 +274,7 @@ def count_moves(cluster: Cluster) -> int:
 
 
 def test_nothing_swings(calm_trio: Cluster) -> None:
-    """Four on three nodes, and a short job now and then: nobody gains by going back."""
+    """Four jobs on three nodes, and a short job now and then: no job gains by going back."""
     with burning(calm_trio, 1, 4) as pids:
         wait_until(lambda: len(set(find_nodes(calm_trio, pids))) == 3, "they spread")
         before = count_moves(calm_trio)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A process that moves keeps its locks: nobody else gets one meanwhile."""
+"""A process that moves keeps its locks: no other process gets them meanwhile."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ print("has", flush=True)
 """
 )
 
-# Tries without a pause until the file FILE.over is there; says what it got, and tried how often.
+# Tries the locks nonstop until FILE.over exists; prints the locks it got, and the count of tries.
 TRY = (
     TAKE
     + """\
@@ -89,17 +89,17 @@ class Holder:
         self.pid = cluster.run(1, "cat", f"{self.file}.out").strip()
 
     def move(self, node: int) -> None:
-        """Move it, and have it there."""
+        """Move the process, and check that it has arrived."""
         self.cluster.run(3, "migrate", str(node), self.pid)
         assert self.cluster.run(2, "where_pid", self.pid) == f"{node}\n"
 
     def try_there(self, node: int, kinds: str) -> list[str]:
-        """Return which locks somebody else gets."""
+        """Return the locks that another process gets."""
         script = TRY.replace('while not os.path.exists(path + ".over")', "for time in range(3)")
         return self.cluster.run(node, "python3", "-c", script, self.file, kinds).split()[1:]
 
     def end(self) -> None:
-        """Kill it."""
+        """Kill the process."""
         self.cluster.run(3, "kill", "-9", self.pid)
 
 
@@ -128,7 +128,7 @@ def test_shared_ones(trio: Cluster) -> None:
 
 def test_nobody_gets_it_meanwhile(trio: Cluster) -> None:
     kinds = ",".join(KINDS)
-    # Between themselves the last two are in each other's way.
+    # The last two kinds of lock conflict with each other.
     holder = Holder(trio, "flock,posix")
     words = [TRY, holder.file, kinds]
     tries = [trio.start_python(node, *words) for node in (1, 2, 3)]
@@ -307,5 +307,5 @@ os.unlink("/root/records")
 
 
 def test_record_locks_are_as_on_one_machine(trio: Cluster) -> None:
-    # Who asks hears of the first in the file; who is stopped and goes on waits on.
+    # A query returns the first lock in the file; a waiter that is stopped and continued waits on.
     assert trio.python(1, RECORDS).splitlines() == ["20 10", "20 10", "0"]

@@ -13,7 +13,7 @@ from support.clusters import Cluster, Ssi, started, wait_until
 
 
 def rows(cluster: Cluster, *words: str) -> list[dict[str, Any]]:
-    """Return what `ssi logs` prints for `cluster`."""
+    """Return the output of `ssi logs` for `cluster`."""
     found: list[dict[str, Any]] = cluster.ssi.json("logs", "-c", str(cluster.number), *words)
     return found
 
@@ -55,7 +55,7 @@ def test_follows_until_interrupted(trio: Cluster) -> None:
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
     )  # fmt: skip
     assert following.stdout is not None
-    # Twice, as nothing tells when it has begun to follow.
+    # Twice, as nothing tells when `ssi logs` has begun to follow.
     for _ in range(2):
         trio.run(1, "true")
         trio.crash(3)
@@ -84,7 +84,7 @@ CHATTER = 'i=0; while [ $i -lt 3000 ]; do echo "chatter $i of a daemon"; i=$((i+
 
 
 def test_a_daemon_that_says_too_much_is_cut(trio: Cluster) -> None:
-    """And the wire that fencing needs stays free; on the root is all that was said."""
+    """The wire that fencing needs stays free, and the log on the root is complete."""
     log = "/run/ssi/daemons.log"
     trio.ssi("exec", "-c", str(trio.number), "--ramdisk", "2", "--", "sh", "-c",
              CHATTER.format(log))  # fmt: skip

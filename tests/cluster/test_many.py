@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Many processes: what they leave behind is nothing."""
+"""Many processes leave nothing behind."""
 
 from __future__ import annotations
 
@@ -66,7 +66,8 @@ def test_thousands_of_commands_elsewhere(trio: Cluster) -> None:
     settle(trio, before)
 
 
-# As many as its first argument says, one each 0.3 s; says which failed, and how long it took.
+# Starts as many commands as its first argument says, one each 0.3 s; prints the failures and the
+# time taken.
 PACED = """\
 import subprocess, sys, time
 start = time.monotonic()

@@ -185,7 +185,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.mark.parametrize("kind", KINDS)
 def test_messages_come_as_they_were_sent(trio: Cluster, kind: str) -> None:
     """Away, on, home and away again."""
-    # Whoever is root by then: SO_PEERCRED tells of who made the pair.
+    # SO_PEERCRED names the user who made the pair, even if the process is root by then.
     head = HEAD.replace("mine, other", "os.setegid(33); os.seteuid(33)\nmine, other", 1)
     head += "os.seteuid(0); os.setegid(0)\n"
     assert trio.python(1, head + SIZES, kind) == "7\n"
@@ -193,7 +193,7 @@ def test_messages_come_as_they_were_sent(trio: Cluster, kind: str) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_ends_are_what_they_are_on_one_node(trio: Cluster, kind: str) -> None:
-    """Who sends and receives hears the same, whether his other end has moved or not."""
+    """Sends and receives give the same results, whether the other end has moved or not."""
     here, there = (sorted(trio.python(1, HEAD + ENDS, kind, node).splitlines()) for node in "12")
     assert here == there
     assert len(here) == 12
@@ -208,7 +208,7 @@ def test_one_whose_other_end_was_closed_moves(trio: Cluster, kind: str, says: st
 
 
 def check_whole(pair: Pair) -> None:
-    """Have PROGRAM end, and all have come that was sent."""
+    """End PROGRAM, and check that every message has arrived."""
     came = pair.stop()
     assert len(came) == 8
     for name, what in came:
@@ -232,7 +232,7 @@ def test_no_message_is_lost_with_a_daemon(trio: Cluster) -> None:
         if places[who] != source:
             assert pair.move(who, source)
         set_fault(trio, source if fault.startswith("departure") else target, fault)
-        # Of who has nothing to do with it no daemon dies.
+        # Ask from the third node, whose daemon does not die.
         pair.wait_moved(who, target, 6 - source - target)
         places[who] = target
     for node in (1, 2, 3):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes move: what they were doing goes on."""
+"""Processes move, and go on with their work."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def test_what_comes_along(trio: Cluster, ways: tuple[int, ...]) -> None:
 
 
 def test_there_and_home_at_once(trio: Cluster) -> None:
-    """What was CRIU there is not reaped yet, and must not keep the number of a session's leader."""
+    """CRIU's process there is not reaped yet, and must not keep the PID of a session's leader."""
     script = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
     pid = trio.run(1, "sh", "-c", script).strip()
     moves = " && ".join(f"migrate {node} {pid}" for node in (2, 1) * 4)
@@ -171,7 +171,7 @@ def test_who_stays_is_told_why(trio: Cluster, words: list[str], state: str, reas
 
 
 def test_a_caller_without_capabilities_does_not_get_its_command_home(trio: Cluster) -> None:
-    """The ghost has dropped one that its body has: only at home is that known."""
+    """The ghost has dropped a capability that its body has: only the home knows that."""
     lost = "setsid setpriv --bounding-set -setpcap onnode 2 sleep 1000"
     pid = trio.run(1, "sh", "-c", f"{lost} >/dev/null 2>&1 </dev/null & echo $!").strip()
     wait_until(lambda: trio.run(3, "where_pid", pid) == "2\n", "it runs")
@@ -182,7 +182,7 @@ def test_a_caller_without_capabilities_does_not_get_its_command_home(trio: Clust
 
 
 def test_a_command_of_onnode_moves_with_its_files(trio: Cluster) -> None:
-    """They are open before the command begins."""
+    """The files are open before the command begins."""
     script = (
         "echo word >/root/given; onnode 2 sh -c 'read x; sleep 1000; echo $x' "
         "</root/given >>/root/given 2>/dev/null & sleep 1; migrate 3 $! && migrate 1 $!; "
@@ -200,7 +200,7 @@ def test_a_removed_folder_is_still_where_it_works(trio: Cluster) -> None:
     assert [word for word in words if word in {"Running", "143"}] == ["Running", "Running", "143"]
 
 
-# Has files open; tells what is in them when it is told to, and then is in another folder.
+# Has files open; prints their contents on request, and is in another folder by then.
 RENAMED = """\
 import os, signal, sys
 os.makedirs("/root/renamed/folder")
@@ -256,7 +256,7 @@ LOOK = "while [ -e /root/looking ]; do /bin/true; ls -l /proc >/dev/null; ps -ef
 
 
 def test_everybody_looks_at_proc_meanwhile(trio: Cluster) -> None:
-    """What has just ended or begun is told by the daemon that is asked, and so is who has moved."""
+    """The daemon that is asked reports the processes that have just ended, started or moved."""
     trio.run(1, "touch", "/root/looking")
     script = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
     pid = trio.run(1, "sh", "-c", script).strip()
@@ -344,7 +344,7 @@ def test_a_server_of_datagrams_with_clients_stays(trio: Cluster) -> None:
         worker.end()
 
 
-# A client that has a name; each has what stands for the other one on its node.
+# The client's socket has a name; each side has a proxy for the other side on its node.
 SERVES = """\
 import socket
 server = socket.socket(socket.AF_UNIX)

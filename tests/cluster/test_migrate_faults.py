@@ -70,7 +70,7 @@ done
 
 @dataclasses.dataclass(frozen=True)
 class Case:
-    """Something that happens at a point of a move."""
+    """A fault at a point of a move."""
 
     way: str
     point: str
@@ -79,7 +79,7 @@ class Case:
 
     @property
     def order(self) -> str:
-        """What PROGRAM is told."""
+        """PROGRAM's input for this case."""
         source, target = WAYS[self.way]
         where = source if self.point.startswith("departure") else target
         fault = f"{self.point} {self.kind}".strip()
@@ -87,13 +87,13 @@ class Case:
 
     @property
     def outcome_said(self) -> str:
-        """What PROGRAM says of it."""
+        """PROGRAM's expected output for this case."""
         source, target = WAYS[self.way]
         return {STAYS: f"node{source}", MOVES: f"node{target}", ENDS: "ended -9"}[self.outcome]
 
 
 def list_cases(kind: str) -> list[Case]:
-    """Return all of a kind, each in the order of a move."""
+    """Return all cases of a kind, in the order of a move."""
     return [
         Case(way, point, kind, outcomes[kind][way])
         for way in WAYS for point, outcomes in POINTS.items()
@@ -110,33 +110,33 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 
 
 def start_moves(cluster: Cluster, *words: str, orders: Sequence[str] = ()) -> None:
-    """Have PROGRAM do all that."""
+    """Start PROGRAM with these arguments and orders."""
     given = "".join(f"{order}\n" for order in orders).encode()
     cluster.run(1, "sh", "-c", "cat >/root/orders; rm -f /root/said", given=given)
-    # Of its own session: daemons die, and commands of the host with them.
+    # PROGRAM gets its own session: daemons die, and commands of the host with them.
     script = 'cd /; setsid python3 /root/moves.py "$@" </root/orders >/root/said 2>&1 &'
     cluster.run(1, "sh", "-c", script, "sh", *words)
 
 
 def read_moves(cluster: Cluster) -> list[str]:
-    """Return what it says; a node that has no daemon now says nothing."""
+    """Return PROGRAM's output; nothing while the node has no daemon."""
     return cluster.try_run(1, "cat", "/root/said").out.splitlines()
 
 
 def has_ended(said: Sequence[str]) -> bool:
-    """Tell whether that is all."""
+    """Tell whether PROGRAM's output is complete."""
     return any(line.startswith(("killed -9", "Traceback")) for line in said)
 
 
 def list_left(cluster: Cluster) -> list[str]:
-    """Return what moves have left behind on any node."""
+    """Return the leftovers of moves on all nodes."""
     words = ("exec", "-c", str(cluster.number), "--ramdisk")
     said = [cluster.ssi.try_(*words, str(node), "--", "sh", "-c", LEFT) for node in NODES]
     return [line for one in said for line in (one.out + one.err).splitlines()]
 
 
 def check_settled(cluster: Cluster) -> None:
-    """Have nothing left of any move."""
+    """Check that no move has left anything behind."""
     wait_until(lambda: not list_left(cluster), f"{list_left(cluster)} are gone")
 
 
@@ -155,7 +155,7 @@ def test_something_dies_and_memory_follows(trio: Cluster, kind: str) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", ["", "criu", *slowly("cut")], ids=KINDS)
 def test_something_dies_and_it_talks_by_tcp(trio: Cluster, kind: str) -> None:
-    """Nothing is lost of what it says, and who listens hears of its end."""
+    """No data from the process is lost, and its peer sees its end."""
     check_moves(trio, kind, "connected")
 
 
@@ -165,7 +165,7 @@ def check_moves(trio: Cluster, kind: str, *words: str) -> None:
     start_moves(trio, *words, orders=[case.order for case in cases])
     wait_until(lambda: has_ended(read_moves(trio)), "all is done", within_s=800)
     said = read_moves(trio)
-    # pytest would show the first of them.
+    # pytest would show only the first lines.
     assert len(said) == len(cases) + 1, "\n".join(said[-20:])
     wrong = {
         case: line for case, line in zip(cases, said, strict=False)
@@ -191,7 +191,7 @@ def test_many_moves_of_several_at_once(trio: Cluster) -> None:
     chance = random.Random(SEED)
     lost = 0
     while not has_ended(read_moves(trio)):
-        # Node 1 has the parent, who sees the deaths.
+        # Node 1 has the parent, which sees the deaths.
         node = chance.choice((2, 3))
         trio.crash(node)
         trio.add(node)
@@ -239,12 +239,12 @@ class Counter:
         return self._cluster.try_run(self.node, "cat", self.file + suffix).out
 
     def read(self) -> list[list[str]]:
-        """Return what it has written: numbers, and where it ran."""
+        """Return the counter's lines: numbers, and the nodes that wrote them."""
         text = self._read()
         return [line.split() for line in text[: text.rfind("\n") + 1].splitlines()]
 
     def check(self) -> int:
-        """Have it count on, without a number left out or said twice; return where it runs."""
+        """Check that the counter goes on, with no number missing or repeated; return its node."""
         before = len(self.read())
         wait_until(lambda: len(self.read()) > before + 1, f"{self.pid} counts")
         lines = self.read()
@@ -252,7 +252,7 @@ class Counter:
         return int(lines[-1][1].removeprefix("node"))
 
     def check_ended(self, status: int) -> None:
-        """Have its parent see that it has ended so."""
+        """Check that the counter's parent sees the given end."""
         wait_until(lambda: self._read(".status") == f"{status}\n", f"{self.pid} has ended")
 
 
@@ -336,7 +336,7 @@ def test_the_node_it_came_from_is_lost(trio: Cluster) -> None:
 
 
 def check_orphan(cluster: Cluster, counter: Counter, node: int) -> None:
-    """Have it run there, known to all."""
+    """Check that the orphan runs on the given node, and that all nodes know it."""
     wait_until(lambda: counter.check() == node, f"it runs on node{node}")
     others = (3, 2) if 1 not in cluster.nodes() else NODES
     for other in others:

@@ -17,7 +17,7 @@ RELEASE = "etc/ssi-release"
 
 
 def read_archive(packed: bytes) -> dict[str, tuple[int, bytes]]:
-    """Return mode and contents of what is in a ramdisk, by path."""
+    """Return mode and contents of the files in a ramdisk, by path."""
     data = zstandard.ZstdDecompressor().stream_reader(io.BytesIO(packed)).read()
     entries: dict[str, tuple[int, bytes]] = {}
     position = 0
@@ -34,7 +34,7 @@ def read_archive(packed: bytes) -> dict[str, tuple[int, bytes]]:
 
 @pytest.fixture(scope="module")
 def roomy(ssi: Ssi) -> Iterator[Cluster]:
-    """A node with room for it: it takes 110 MB, and one of 160 would swap for minutes."""
+    """A node with room for the build, which takes 110 MB: a node of 160 would swap for minutes."""
     with started(ssi, 1, "-m", "320") as cluster:
         yield cluster
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What must differ by node does, and /cluster/nodeN shows it to all; everything else is one."""
+"""Per-node files differ, and /cluster/nodeN shows them to all nodes; all other files are shared."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ for folder, folders, names in os.walk(sys.argv[1]):
 
 
 def list_devices(cluster: Cluster, node: int, folder: str) -> list[str]:
-    """Return what `node` sees in `folder`: names, kinds, modes, owners.
+    """Return the entries that `node` sees in `folder`: names, kinds, modes, owners.
 
     Not the console: its login has changed it since. Not the numbers: GFS2 gives 0 for them on nodes
     that did not make the file.
@@ -184,7 +184,7 @@ def test_a_node_begins_with_an_empty_run(trio: Cluster) -> None:
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_a_cluster_stops_in_order(ssi: Ssi, nodes: int) -> None:
     with started(ssi, nodes) as cluster:
-        # What lies in /run is in use, and the logs are written to, while it ends.
+        # Files in /run are in use, and the logs are written to, while the node ends.
         cluster.run(1, "sh", "-c", "cd /run/lock; sleep 1000 >/run/held & cd /cluster/node1")
         stopped = ssi.json("stop", str(cluster.number))
         assert stopped["killed"] == []

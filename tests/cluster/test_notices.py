@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""inotify hears of what other nodes do to the root."""
+"""inotify reports the changes that other nodes make to the root."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ class Watcher:
         return self._process.stdout.readline().decode().strip()
 
     def hear_until(self, last: str) -> list[str]:
-        """Return all events up to the first that has the word `last`; of equal ones one."""
+        """Return all events up to the first that has the word `last`; equal events count once."""
         heard = [self.hear()]
         while last not in heard[-1].split():
             assert heard[-1], (heard, self._process.communicate())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a cluster of an older version has kept opens in this one: root, files, checkpoints."""
+"""This version opens the root, files and checkpoints that an older version has kept."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ kill $!
 
 @pytest.fixture
 def older(person: Person, images: Images, tmp_path: Path) -> Iterator[Ssi]:
-    """Of a person who uses the older version, and has built its images."""
+    """`ssi` of a person who uses the older version, and has built its images."""
     if subprocess.run(
         ["git", "cat-file", "-e", FORMAT_1], cwd=TOP, capture_output=True, check=False
     ).returncode:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`onall`: a command on all nodes, as the one who asks for it."""
+"""`onall`: a command on all nodes, as the calling user."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def as_user(script: str) -> list[str]:
 
 
 def start(cluster: Cluster, *words: str) -> subprocess.Popen[bytes]:
-    """Start `words` on node 1; what it writes is a pipe."""
+    """Start `words` on node 1; the output is a pipe."""
     line = ["ssi", "exec", "-c", str(cluster.number), "1", "--", *words]
     return cluster.ssi.person.start(
         line, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
@@ -77,10 +77,10 @@ def wait_here(process: subprocess.Popen[bytes], *nodes: int) -> None:
 
 
 def finish(process: subprocess.Popen[bytes]) -> tuple[bytes, bytes]:
-    """Return what it still writes until it ends."""
+    """Return the rest of the command's output, up to its end."""
     assert process.stdout
     assert process.stderr
-    # Not communicate(): that misses what readline() has read ahead.
+    # communicate() would miss the data that readline() has read ahead.
     said = process.stdout.read(), process.stderr.read()
     process.wait(timeout=30)
     return said
@@ -131,7 +131,7 @@ def test_it_runs_as_the_caller(trio: Cluster) -> None:
 
 
 def test_what_the_caller_gives_has_his_rights_only(trio: Cluster) -> None:
-    # His PATH and his preloaded library count for his command alone, and no folder opens to him.
+    # The user's PATH and preloaded library affect only the command, and closed folders stay closed.
     trio.run(1, *as_user("mkdir -p ~/bin; printf '#!/bin/sh\\nid -u\\n' >~/bin/python3"))
     trio.run(
         1, *as_user("cd; cp bin/python3 bin/nsenter; cp bin/python3 bin/id-of; chmod +x bin/*")
@@ -142,7 +142,7 @@ def test_what_the_caller_gives_has_his_rights_only(trio: Cluster) -> None:
     preloaded = trio.try_run(1, *as_user("cd; LD_PRELOAD=/nowhere/x.so onall -n 2 true"))
     assert preloaded.err.count("node2: ERROR: ld.so") == 1
     trio.run(1, "install", "-d", "-m", "700", "/root/closed/open")
-    # As of a shell that has entered the folder with other rights.
+    # The caller has entered the folder with other rights, as a shell may have.
     inside = trio.try_run(
         1, "sh", "-c", f"cd /root/closed/open && exec runuser -u {USER} -- onall -n 2 pwd"
     )
@@ -154,7 +154,7 @@ def test_standard_input_goes_to_every_node(trio: Cluster) -> None:
     data = b"".join(b"line %d\n" % n for n in range(30_000))
     said = trio.run(1, "onall", "--", "wc", "-c", given=data)
     assert said == f"node1-3:\n{len(data)}\n"
-    # One that reads nothing is no reason to wait for ever.
+    # A command that reads no input does not make onall wait for ever.
     assert trio.run(1, "onall", "[ $(hostname) = node2 ] || wc -c", given=data) == (
         f"node1,3:\n{len(data)}\n"
     )
@@ -215,7 +215,7 @@ def test_a_node_that_dies_is_reported_and_the_others_go_on(trio: Cluster) -> Non
 
 
 def test_who_is_killed_takes_his_commands_along(trio: Cluster) -> None:
-    # One of them does not mind SIGHUP.
+    # One of the commands ignores SIGHUP.
     script = "[ $(hostname) != node2 ] || trap '' HUP; echo here; while :; do sleep 0.1; done"
     process = start(trio, "onall", "--live", script)
     wait_here(process, 1, 2, 3)

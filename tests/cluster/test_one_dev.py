@@ -19,7 +19,7 @@ from support.terminal import PASSWORD, attached
 SIZE = 1 << 16
 DISK = "/dev/loop0"
 
-# Names that need no daemon, tried while the one of this node is stopped.
+# Names that need no daemon, tried while this node's daemon is stopped.
 ALIKE = """
 import os, signal, sys
 daemon = next(
@@ -50,7 +50,7 @@ finally:
 print("at once" if left else "it waited")
 """
 
-# A terminal of its own, and a shell in it that has it for its terminal.
+# Makes a terminal, and starts a shell with that controlling terminal.
 SPAWN = """
 import os, pty, sys
 status = pty.spawn(["sh", "-c", "tty; tty </dev/tty; echo to you >/dev/tty; ls -l $(tty)"])
@@ -87,13 +87,13 @@ class Visitor(Actor):
 
 @pytest.fixture(scope="module")
 def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes; the first block device of each says which it is."""
+    """Three nodes; the first block device of each node contains the node's number."""
     with started(ssi, 3, "-m", "256") as cluster:
         cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
         for node in (1, 2, 3):
             set_up(cluster, node)
         yield cluster
-        # It is a file of the root, which nobody could unmount.
+        # The loop device holds a file of the root, which could not be unmounted then.
         for node in (1, 2, 3):
             cluster.try_run(node, "losetup", "-d", DISK)
 
@@ -107,7 +107,7 @@ def set_up(cluster: Cluster, node: int) -> None:
 
 @pytest.fixture
 def trio(own: Cluster) -> Cluster:
-    """They, all up."""
+    """The three nodes, all up."""
     own.restore(1, 2, 3)
     return own
 
@@ -120,7 +120,7 @@ def refused(actor: Actor, *words: object) -> int:
 
 
 def read_disk(actor: Actor) -> str:
-    """Return what is on the block device that a process finds."""
+    """Return the contents of the block device that a process finds."""
     fd = actor.do("open", DISK, os.O_RDONLY)
     found: str = actor.do("pread", fd, 5, 0)
     actor.do("close", fd)
@@ -132,7 +132,7 @@ def test_typed(trio: Cluster) -> None:
         terminal.log_in()
         said = terminal.run("onnode 2 sh -c 'echo Hello World >/dev/console'")
         assert "Hello World\n" in said
-        # Each has its own terminal, and /dev/tty is the one.
+        # /dev/tty is each process's own terminal.
         script = "echo rea''dy; read word; echo $word to you >/dev/tty"
         terminal.type(f'onnode 2 sh -c "{script}" </dev/tty\r'.replace("$", "\\$"))
         terminal.expect("ready\r\n")
@@ -149,7 +149,7 @@ def test_names_are_those_of_home(trio: Cluster) -> None:
     for node in (1, 2, 3):
         assert trio.run(node, *read) == f"node{node}"
         assert trio.run(1, "onnode", str(node), *read) == "node1"
-    # And of whom it starts, wherever that is.
+    # The same holds for the process's children, on any node.
     assert trio.run(1, "onnode", "2", "sh", "-c", f"onnode 3 head -c 5 {DISK}") == "node1"
     assert trio.run(1, "onnode", "2", "onnode", "1", *read) == "node1"
     assert trio.run(2, "onnode", "1", "sh", "-c", f"cat </dev/null; head -c 5 {DISK}") == "node2"
@@ -165,7 +165,7 @@ def test_names_are_those_of_home(trio: Cluster) -> None:
 
 def test_what_is_alike_is_here(trio: Cluster) -> None:
     assert trio.run(1, "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
-    # Also where nothing is another node's.
+    # The same holds for a process that is back at home.
     assert trio.run(2, "onnode", "1", "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
     trio.run(1, "onnode", "2", "sh", "-c", "echo words >/dev/shm/words")
     assert trio.run(3, "cat", "/dev/shm/words") == "words\n"
@@ -174,7 +174,7 @@ def test_what_is_alike_is_here(trio: Cluster) -> None:
 
 
 def test_terminals(trio: Cluster) -> None:
-    """Each has a name that means it everywhere, and who makes one has it where he is."""
+    """A terminal's name is valid on all nodes, and a new terminal is on its creator's node."""
     said = trio.run(1, "onnode", "2", "python3", "-c", SPAWN).replace("\r", "").splitlines()
     name = said[0]
     assert name.startswith("/dev/pts/4")
@@ -190,7 +190,7 @@ def test_terminals(trio: Cluster) -> None:
             assert path in trio.run(node, "onnode", "2", "sh", "-c", "echo /dev/pts/*").split()
             actor.do("close", slave)
             actor.do("close", master)
-    # The mode of one's own is changed by its name.
+    # A process changes the mode of its own terminal by name.
     assert trio.run(1, "onnode", "2", "python3", "-c", CHANGE).endswith(" 0o20600\n")
 
 
@@ -205,13 +205,13 @@ def test_a_process_moves(trio: Cluster) -> None:
             assert actor.do("where", null) == "/dev/null"
             zero = actor.do("open", "/dev/zero", os.O_RDONLY)
             assert actor.do("read", zero, 3) == "\0\0\0"
-        # A terminal of the node where it is stays, and it has it open all the same.
+        # A terminal of the source node stays there, and the moved process keeps it open.
         master, _, path = other.do("openpty")
         slave = actor.do("open", path, os.O_RDWR | os.O_NOCTTY)
         trio.run(1, "migrate", "2", str(actor.pid))
         actor.do("write", slave, "along\n")
         assert other.do("read", master, 100) == "along\r\n"
-        # What keeps it is said.
+        # The refusal names the obstacle.
         own, _, _ = actor.do("openpty")
         disk = actor.do("open", DISK, os.O_RDONLY)
         assert trio.try_run(1, "migrate", "--check", str(actor.pid)).out.splitlines() == [
@@ -238,7 +238,7 @@ def test_a_daemon_is_killed(trio: Cluster, killed: int) -> None:
                 assert there.do("read", master, 100) == f"line {number}\r\n"
                 assert read_disk(visitor) == "node1"
                 assert visitor.do("write", null, "words") == 5
-            # Who comes now has the same /dev.
+            # A process that arrives now has the same /dev.
             assert trio.run(1, "onnode", "2", "head", "-c", "5", DISK) == "node1"
         finally:
             visitor.close()
@@ -270,7 +270,7 @@ def test_its_home_dies(trio: Cluster) -> None:
             assert int(name.removeprefix("/dev/pts/")) >> 12 == 1
             visitor.do("write", own_slave, "mine\n")
             assert visitor.do("read", master, 10) == "mine\r\n"
-            # It moves as before.
+            # The process moves as before.
             for one in (fd, master, own_slave):
                 visitor.do("close", one)
             trio.restore(1, 2, 3)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""onnode: a command runs on another node as if it ran here. What is typed is tested elsewhere."""
+"""onnode: a command runs on another node as if it ran here. See test_onnode_typed for consoles."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from support.clusters import (
 
 
 def bash(cluster: Cluster, node: int, script: str, *, given: bytes | None = None) -> str:
-    """Run a script in a shell of `node`; return what it printed, errors too."""
+    """Run a script in a shell of `node`; return its output, errors too."""
     result = cluster.try_run(node, "bash", "-c", f"exec 2>&1; {script}", given=given)
     return result.out
 
@@ -185,7 +185,7 @@ def test_what_stays_does_not_mind_a_daemons_death(trio: Cluster, nodes: tuple[in
 
 
 def test_the_next_daemon_knows_the_keeper_of_a_ghosts_descriptors(trio: Cluster) -> None:
-    """The ghost has left it, and the daemon is killed before it hears of that."""
+    """The ghost has left a keeper behind, and the daemon is killed before it hears of that."""
     set_fault(trio, 1, "ghost-kept")
     script = "(onnode 2 sh -c '(sleep 1; echo later) & exit 3'; echo $?) | cat"
     trio.run(1, "sh", "-c", 'setsid sh -c "$0" >/var/tmp/said 2>&1 </dev/null &', script)
@@ -336,7 +336,7 @@ def test_nothing_is_left_behind(trio: Cluster) -> None:
     assert all(now <= then + 4 for then, now in zip(before, after, strict=True)), (before, after)
 
 
-# -- what is lost ------------------------------------------------------------------------------
+# -- losses ------------------------------------------------------------------------------------
 
 
 @pytest.fixture(scope="module")
@@ -348,7 +348,7 @@ def losing(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def own(losing: Cluster) -> Iterator[Cluster]:
-    """The same, all of them up."""
+    """The three nodes, all up."""
     losing.restore(1, 2, 3)
     yield losing
     losing.restore(1, 2, 3)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""onnode as a person sees it: typed at consoles, what the screen shows."""
+"""onnode as a person sees it: commands typed at consoles, and the screen's contents."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def shells(trio: Cluster) -> Iterator[dict[int, Terminal]]:
 
 @pytest.fixture
 def shell(shells: dict[int, Terminal]) -> Terminal:
-    """The one of node 1."""
+    """The shell of node 1."""
     return shells[1]
 
 
@@ -86,7 +86,7 @@ def test_the_keys_of_job_control(shell: Terminal) -> None:
 
 
 def test_who_reads_in_the_background_is_stopped(shell: Terminal) -> None:
-    # The shell tells of it before its next prompt.
+    # The shell reports the stopped job before its next prompt.
     shell.type("onnode 2 cat & until [ $(ps -o stat= -p $!) = T ]; do :; done\r")
     shell.expect("Stopped")
     shell.expect(PROMPT)
@@ -134,7 +134,7 @@ def test_a_shell_on_another_node_has_jobs_of_its_own(shell: Terminal) -> None:
 
 
 def work_at(shell: Terminal, node: int, prompt: str = r"root@node1:[^ ]*# ") -> None:
-    """Do at a shell that runs on `node` what people do: commands, the keys, a job."""
+    """Use a shell that runs on `node` as people do: commands, the keys, a job."""
     shell.type("uname -n; echo rea''dy\r")
     shell.expect(f"node{node}\r\nready\r\n")
     shell.expect(prompt)
@@ -308,7 +308,7 @@ SSH = "ssh -F none -p 2222 -i /root/typed-ssh/key -o UserKnownHostsFile=/root/ty
 
 @pytest.fixture
 def sshd(trio: Cluster) -> Iterator[None]:
-    """Node 3 serves ssh; nobody has its key yet."""
+    """Node 3 serves ssh; no client has its key yet."""
     trio.run(3, "sh", "-ec", SSH_KEYS)
     words = ("ssi", "exec", "-c", str(trio.number), "3", "--", "sh", "-c", SSHD)
     process = trio.ssi.person.start(
@@ -368,7 +368,7 @@ def test_ssh_within_onnode(shell: Terminal) -> None:
     assert shell.run("stty -a") == before
 
 
-# The last one: it ends the shells.
+# This test comes last, because it ends the shells.
 def test_hanging_up_reaches_the_other_nodes(shells: dict[int, Terminal]) -> None:
     one, two, _ = shells.values()
     one.type('onnode 2 sh -c \'trap "echo hung up >/tmp/hung; exit" HUP; ')

@@ -183,7 +183,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 
 
 def test_it_is_a_socket_everywhere(trio: Cluster) -> None:
-    # Whoever is root by then: SO_PEERCRED tells of who made the pair.
+    # SO_PEERCRED names the user who made the pair, even if the process is root by then.
     head = HEAD.replace("mine, other", "os.setegid(33); os.seteuid(33)\nmine, other", 1)
     head += "os.seteuid(0); os.setegid(0)\n"
     assert trio.python(1, head + IS_A_SOCKET) == "7\n"
@@ -199,14 +199,14 @@ def test_halves_that_are_shut(trio: Cluster) -> None:
 
 @pytest.mark.parametrize("node", [1, 2, 3])
 def test_who_writes_waits_for_a_reader(trio: Cluster, node: int) -> None:
-    """What was written is read at another place, none of it twice."""
+    """The written bytes are read on another node, and none twice."""
     one, other = trio.python(1, HEAD + NOBODY_READS, "STREAM", str(node)).splitlines()
     assert one == other
     assert all(100_000 < int(count) < 2_000_000 for count in one.split()), one
 
 
 def test_one_that_starts_programs_without_a_pause_moves(trio: Cluster) -> None:
-    """Each has the process's descriptors until it is a program."""
+    """Each child has the process's descriptors until its exec."""
     assert trio.python(1, HEAD + STARTS_PROGRAMS) == "-9\n"
 
 
@@ -218,7 +218,7 @@ def test_descriptors_cannot_be_sent(trio: Cluster) -> None:
 
 
 def check_whole(pair: Pair, node: int = 1) -> None:
-    """Have PROGRAM end, and all have come that was sent."""
+    """End PROGRAM, and check that every byte has arrived."""
     came = pair.stop(node)
     assert int(came["parent", "sent"][0]) > 1_000_000
     for name in pair.pids:

@@ -40,7 +40,7 @@ def find_porter(cluster: Cluster, node: int) -> str:
 
 
 def kill_porter(cluster: Cluster, node: int) -> None:
-    """Kill it, and wait for the next one."""
+    """Kill a node's porter, and wait for the next porter."""
     killed = find_porter(cluster, node)
     assert killed
     cluster.ssi(
@@ -93,7 +93,7 @@ def test_a_system_v_queue(own: Cluster) -> None:
         waiting = actor.begin("msgrcv", queue)
         waiting.wait_blocked()
         kill_porter(own, 2)
-        # Asked again: it waits on.
+        # The call is repeated, and waits on.
         home.do("msgsnd", queue, 1, "word")
         assert waiting.result() == [1, "word"]
         home.do("rmid", ipc.QUEUE, queue)

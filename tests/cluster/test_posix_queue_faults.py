@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""POSIX message queues while nodes and daemons die: nothing is lost or doubled, nobody hangs."""
+"""POSIX message queues while nodes and daemons die: nothing is lost or doubled, no call hangs."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture(autouse=True)
 def whole(own: Cluster) -> None:
-    """All are up, whatever the test before has done."""
+    """All nodes are up, whatever the test before has done."""
     own.restore(1, 2, 3)
 
 
 @pytest.fixture
 def name() -> str:
-    """A name that nobody uses."""
+    """An unused name."""
     return next(_names)
 
 
@@ -58,7 +58,7 @@ def refused(action: Callable[[], object]) -> str:
 
 
 def test_daemons_are_killed_in_every_phase(own: Cluster, name: str) -> None:
-    """The queue is on node 1; what node 2 does waits for the next daemons, and is done once."""
+    """The queue is on node 1; each call of node 2 waits for the next daemons, and is done once."""
     victims = itertools.cycle([(1,), (2,), (1, 2)])
 
     def kill() -> None:
@@ -96,7 +96,7 @@ def test_daemons_are_killed_in_every_phase(own: Cluster, name: str) -> None:
 
 
 def test_daemons_are_killed_while_it_flows(own: Cluster, name: str) -> None:
-    """Each is done once, whenever the daemons are killed."""
+    """Each call is done once, whenever the daemons are killed."""
     victims = itertools.cycle([(1,), (2,), (1, 2)])
 
     def kill() -> None:
@@ -116,7 +116,7 @@ def test_daemons_are_killed_while_it_flows(own: Cluster, name: str) -> None:
             kill()
         there.result()
         assert back.result() == list(range(60))
-        # Names, and who ends while there is no daemon.
+        # Names change, and a process ends, while there is no daemon.
         kill()
         other.do("unlink", name)
         assert refused(lambda: home.do("open", name)) == "ENOENT"
@@ -128,7 +128,7 @@ def test_daemons_are_killed_while_it_flows(own: Cluster, name: str) -> None:
 
 
 def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
-    """And its heir, with all that the two had acknowledged."""
+    """The queue outlives its heir, too, with every change that the two nodes had acknowledged."""
     removed, mine = name + "removed", name + "mine"
     with using(own, 1, 2) as [one, two], using(own, 3) as [home]:
         made = home.do("open", name, MAKE, 0o600, 16, 512)
@@ -138,7 +138,7 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
             home.do("send", made, text, priority)
         two.do("send", there, "d", 1)
         assert home.do("receive", made) == [9, "gone"]
-        # One that has no name any more, and one that nobody else has had open.
+        # An unlinked queue, and a queue that no other node has had open.
         nameless = home.do("open", removed, MAKE)
         kept = two.do("open", removed)
         home.do("unlink", removed)
@@ -153,7 +153,7 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
         two.do("close", two.do("open", mine, MAKE | EXCL))
         two.do("unlink", mine)
         assert one.do("receive", one.do("open", name)) == [5, "a"]
-        # Node 1 has them now; what it does itself is known to node 2 before it is done.
+        # Node 1 has the queues now; node 2 hears of each local change before the call returns.
         local = one.do("open", name)
         one.do("send", local, "e", 7)
         assert one.do("receive", local) == [7, "e"]
@@ -171,7 +171,7 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
 
 
 def test_who_waits_goes_on(own: Cluster, name: str) -> None:
-    """For a message, for room, for either by poll, and for being told."""
+    """Callers wait for a message, for room, for either by poll, and for a notification."""
     full, empty = name + "full", name + "empty"
     with using(own, 1, 2) as [one, two], using(own, 3) as [home]:
         home.do("send", home.do("open", full, MAKE, 0o600, 1), "first")
@@ -202,7 +202,7 @@ def test_who_waits_goes_on(own: Cluster, name: str) -> None:
 
 
 def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
-    """What was acknowledged is there once: of its own node's processes, and of others'."""
+    """Each acknowledged message is there once, whether it came from the home or another node."""
     names = [name + each for each in ("sent", "taken", "between")]
     crashed = threading.Event()
     sent: list[object] = []
@@ -247,7 +247,7 @@ def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
         assert got == list(range(len(got)))
         assert len(sent) <= len(got) <= len(sent) + 1
         numbers = [int(text[:5]) for _, text in taken]
-        # The dying node may have taken one that its process has not said it has.
+        # The dying node may have received a message that its process has not reported.
         assert numbers == list(range(len(numbers)))
         assert rest == list(range(200 - len(rest), 200))
         assert 0 <= 200 - len(rest) - len(numbers) <= 1
@@ -257,14 +257,14 @@ def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
 
 
 def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
-    """Node 2 has it; the daemon that takes it over is killed several times."""
+    """Node 2 has the queue; the daemon that takes the queue over is killed several times."""
     with using(own, 1, via=3) as [one], using(own, 3) as [third], using(own, 2) as [home]:
         made = home.do("open", name, MAKE, 0o600, 2)
         here, there = one.do("open", name), third.do("open", name)
         for text in ("first", "second"):
             home.do("send", made, text)
         sending = one.begin("send", here, "third")
-        # What node 1 is given it is not told before its daemon is killed, and its home is dead.
+        # Node 1 is given a message, but not told before its daemon is killed and the home dies.
         given = home.do("open", name + "given", MAKE)
         theirs = third.do("open", name + "given")
         receiving = one.begin("receive", one.do("open", name + "given"))
@@ -292,9 +292,9 @@ def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
 
 
 def test_who_uses_it_dies(own: Cluster, name: str) -> None:
-    """Nobody of a dead node takes what is sent now.
+    """No process of a dead node takes a message that is sent now.
 
-    Then its home dies: a full queue of the usual size is kept, a larger one is not.
+    Then the home dies: a full queue of the usual size is kept, a larger queue is not.
     """
     with using(own, 1, 2) as [one, two], using(own, 1) as [user], using(own, 3) as [third]:
         kept = one.do("open", name, MAKE)
@@ -304,7 +304,7 @@ def test_who_uses_it_dies(own: Cluster, name: str) -> None:
         user.do("send", user.do("open", name + "user", MAKE, 0o640), "theirs")
         for each in ("large", "user"):
             two.do("open", name + each)
-        # Of this only the two know that will be dead.
+        # Only the two nodes that will die know of this message.
         third.do("send", third.do("open", name + "user"), "from the dead")
         lost = two.do("open", name + "much")
         texts = [str(number) * 8192 for number in range(10)]

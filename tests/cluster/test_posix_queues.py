@@ -23,7 +23,7 @@ FROM_QUEUE = -3
 
 @pytest.fixture
 def name() -> str:
-    """A name that nobody uses."""
+    """An unused name."""
     return next(_names)
 
 
@@ -38,7 +38,7 @@ def test_a_name_is_one_queue(trio: Cluster, name: str) -> None:
     with using(trio, 1, 2, 3) as [one, two, three]:
         assert refused(lambda: two.do("open", name)) == "ENOENT"
         first = one.do("open", name, MAKE, 0o600, 4, 100)
-        # Others have what it was made with, not what they say.
+        # Later openers get the creator's attributes, not the attributes that they pass.
         second, third = two.do("open", name, MAKE, 0o666, 9, 999), three.do("open", name)
         for actor in (one, two, three):
             assert refused(lambda who=actor: who.do("open", name, MAKE | EXCL)) == "EEXIST"  # type: ignore[misc]
@@ -73,7 +73,7 @@ def test_a_name_is_one_queue(trio: Cluster, name: str) -> None:
 
 
 def test_a_name_is_removed(trio: Cluster, name: str) -> None:
-    """The queue lives until the last one closes it, and the name is free for another."""
+    """The queue lives until its last close, and the name is free for another queue."""
     with using(trio, 1, 2, 3) as [one, two, three]:
         first = one.do("open", name, MAKE)
         second, third = two.do("open", name), three.do("open", name)
@@ -113,7 +113,7 @@ def test_waiting_and_being_interrupted(trio: Cluster, name: str) -> None:
         assert two.do("receive", ours) == [0, "full"]
         assert full.result() == 0
         assert two.do("receive", ours, 9.0) == [1, "waits"]
-        # A signal's handler ends it, and nobody gets less for it.
+        # A signal handler interrupts the wait, and no message is lost.
         for call in (("receive", ours), ("receive", ours, 60)):
             waiting = two.begin(*call)
             waiting.wait_blocked()
@@ -124,7 +124,7 @@ def test_waiting_and_being_interrupted(trio: Cluster, name: str) -> None:
         assert 0.4 < time.monotonic() - begun < 20
         one.do("send", queue, "there")
         assert two.do("receive", ours) == [0, "there"]
-        # Who waits is killed, and takes nothing with it.
+        # A waiter is killed, and consumes no message.
         with using(trio, 2) as [doomed]:
             its = doomed.do("open", name)
             doomed.begin("receive", its).wait_blocked()
@@ -172,7 +172,7 @@ def test_who_may_what(trio: Cluster, name: str) -> None:
         assert home.do("receive", seen) == [0, "root may"]
         home.do("unlink", name + "user")
         other.do("unlink", name)
-        # What cannot be made is nowhere: the name is free for others.
+        # A failed creation leaves no queue: the name is free for others.
         assert refused(lambda: user.do("open", name, MAKE, 0o600, 10**6)) == "EINVAL"
         home.do("open", name, MAKE | EXCL)
         home.do("unlink", name)
@@ -208,7 +208,7 @@ def test_children_and_ends(trio: Cluster, name: str) -> None:
         other.do("send", ours, "from its parent")
         home.do("unlink", name)
         home.do("close", queue)
-        # It is only the other's by now, and gone with it.
+        # Only `other` has the queue open now, and the queue ends with that process.
         assert other.do("getattr", ours)[3] == 1
         other.kill()
         assert refused(lambda: home.do("open", name)) == "ENOENT"
@@ -237,13 +237,13 @@ def test_notification(trio: Cluster, name: str) -> None:
         third.do("close", theirs)
         home.do("send", queue, "first")
         assert other.do("wait_signal") == [signal.SIGUSR2, FROM_QUEUE]
-        # Once, and only if it was empty.
+        # A notification comes once, and only if the queue was empty.
         other.do("notify", ours, 2, 0, 77)
         home.do("send", queue, "second")
         assert [other.do("receive", ours)[1] for _ in range(2)] == ["first", "second"]
         home.do("send", queue, "third")
         assert other.do("wait_told") == ["thread", 77]
-        # It is taken back: by word, by closing, and by ending.
+        # A registration is removed on request, by closing, and by the process's end.
         other.do("notify", ours)
         other.do("ignore", ours)
         home.do("notify", queue)

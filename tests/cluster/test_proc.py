@@ -15,7 +15,7 @@ from support.clusters import Cluster, kill_daemon, wait_until
 
 ALICE, BOB = 1001, 1002
 
-# Somebody to look at: Alice's, with a file of the root open, a thread, and a secret.
+# The target: a process of Alice's, with a file of the root open, a thread, and a secret.
 TARGET = f"""\
 import os, sys, threading
 os.setgroups([])
@@ -66,7 +66,7 @@ class Target:
         self.pid, self.parent, self.group, self.session = map(int, line)
 
     def end(self) -> None:
-        """End it."""
+        """End the process."""
         self.cluster.try_run(1, "kill", "-9", str(self.pid))
         self._process.wait()
 
@@ -101,7 +101,7 @@ def test_every_process_once_and_as_its_own_node_shows_it(trio: Cluster, alices: 
 
 
 def test_a_process_that_is_not_at_home_is_shown_where_it_runs(trio: Cluster) -> None:
-    """By each node once: neither its ghost nor the stand-ins of its parents are processes."""
+    """Each node shows the process once, and hides its ghost and the stand-ins of its parents."""
     script = "import os, threading; print(os.getpid(), os.getppid(), flush=True); "
     words = ["onnode", "2", "python3", "-c", f"{script}threading.Event().wait()", "away"]
     process = trio.ssi.person.start(
@@ -248,7 +248,7 @@ def test_all_agree_how_many_processors_there_are(trio: Cluster) -> None:
 
 
 def test_many_read_at_once(trio: Cluster) -> None:
-    """Nobody finds a file cut short because somebody else has just looked for it."""
+    """No reader finds a file cut short because another reader has just looked it up."""
     files = "/proc/stat /proc/meminfo /proc/loadavg"
     lines = int(trio.run(2, "sh", "-c", f"cat {files} | wc -l"))
     assert lines > 20
@@ -278,7 +278,7 @@ def test_processes_end_with_their_node(trio: Cluster, alices: Target) -> None:
 
 
 def test_a_killed_daemon_is_waited_for(trio: Cluster) -> None:
-    # What runs under the daemon's eyes is lost with it; this is on its own.
+    # A daemon's commands are lost with the daemon, so this loop is detached.
     script = f"nohup python3 -c '{LOOP}' 8 >/root/loop.log 2>&1 & echo $!"
     pid = trio.run(1, "sh", "-c", script).strip()
     kill_daemon(trio, 1)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Real programs, moved at least ten times while they work: what they do is the same as unmoved."""
+"""Real programs, moved at least ten times while they work, give the same results as unmoved."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from support.worker import Worker, working
 WAYS = (2, 3, 1, 2, 3, 1, 3, 2, 3, 1)
 PROMPT = r"root@node1:[^ ]*# "
 
-# All of these say a line for each round: its number, and what has come of all so far. They end at
-# SIGTERM, or after as many rounds as their argument says. Without one they rest between the rounds:
-# all that they do while they are moved is done again, to be compared.
+# Each program prints a line per round: the round's number and the result so far. A program ends at
+# SIGTERM, or after as many rounds as its argument says. Without an argument it rests between
+# rounds, because the test repeats all the work unmoved, to compare.
 NUMPY = """\
 import signal, sys, time
 import numpy
@@ -95,8 +95,8 @@ public class Rounds {
 }
 """
 
-# Lines until SIGTERM, or so many; then how many that were, in a file. gzip makes half of them at
-# most: it writes a quarter of a megabyte at once, and who waits for more should not wait long.
+# Prints lines until SIGTERM, or a given count; then writes the count to a file. gzip halves the
+# lines at best: gzip writes a quarter of a megabyte at once, and a reader should not wait long.
 FEED = """\
 import random, signal, sys, time
 told = []
@@ -144,7 +144,8 @@ names = " ".join(f"f{file}.o" for file in range(files))
 (folder / "Makefile").write_text(f"CFLAGS = -O2\\nsum: main.o {names}\\n\\t$(CC) -o $@ $^\\n")
 """
 
-# Moves what has this name from node to node for as long as a process runs; says how often each.
+# Moves the processes of a name from node to node while a given process runs; prints how often each
+# has moved.
 MOVER = """\
 import collections, itertools, os, subprocess, sys
 name, until = sys.argv[1:]
@@ -167,7 +168,7 @@ print("moved", *moved.values())
 
 @pytest.fixture(scope="module")
 def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes with what is not in the root; the password has been changed."""
+    """Three nodes with the programs that the root lacks; the password has been changed."""
     with started(ssi, 3, "-m", "512") as cluster:
         install_packages(cluster, "gcc", "libc6-dev", "make", "python3-numpy", "sqlite3")
         cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
@@ -182,7 +183,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def console(trio: Cluster) -> Iterator[Terminal]:
-    """The console of node 1. Once: who comes again is shown first what was there before."""
+    """The console of node 1, attached once: a second attach would replay the earlier output."""
     with attached(trio, 1) as terminal:
         yield terminal
 
@@ -200,7 +201,7 @@ def shell(trio: Cluster, console: Terminal) -> Iterator[Terminal]:
 
 
 def move(cluster: Cluster, node: int, pid: str) -> None:
-    """Move a process; it is there then."""
+    """Move a process, and check that it has arrived."""
     script = 'migrate "$0" "$1" && where_pid "$1"'
     assert cluster.run(3, "sh", "-c", script, str(node), pid) == f"{node}\n"
 
@@ -286,7 +287,7 @@ def test_gzip_in_a_pipeline(trio: Cluster) -> None:
 
 
 def sum_unmoved(cluster: Cluster) -> str:
-    """Return what feed.py's last run comes to where nothing moves."""
+    """Return the result of feed.py's last run, repeated without moves."""
     count = cluster.run(1, "cat", "/root/count")
     script = f"python3 /root/feed.py {count} | python3 /root/sum.py"
     return cluster.run(1, "bash", "-c", script).splitlines()[-1]
@@ -346,7 +347,7 @@ except ssi.api.CannotMove as error:
 """
 
 
-# It is stopped but for moments: how long it takes in all is the machine's affair.
+# The compiler is stopped but for moments, as its total run time depends on the machine.
 IN_SLICES = """\
 until pid=$(pgrep -x cc1); do :; done
 for node; do
@@ -385,7 +386,7 @@ def test_make_whose_compilers_move(trio: Cluster) -> None:
 
 @pytest.mark.slow
 def test_make_itself(trio: Cluster) -> None:
-    """Its compilers stay where they are born, and it hears how they end."""
+    """The compilers stay where they are born, and make gets their exit statuses."""
     build = ("make", "-C", "/root/itself", "-s", "-B", "-j4")
     trio.run(1, "python3", "/root/project.py", "/root/itself", "16", "90")
     with working(trio, 1, *build) as worker:
@@ -421,7 +422,7 @@ def test_python_typed(trio: Cluster, shell: Terminal) -> None:
     pid = read_pid(shell)
     shell.expect(">>> ")
     for step, node in enumerate(WAYS, 1):
-        # It moves with a line half typed.
+        # The interpreter moves with a line half typed.
         shell.type("total += 3; pri")
         move(trio, node, pid)
         shell.type("nt(f'<{total}>', os.uname().nodename)\r")
@@ -446,7 +447,7 @@ def test_sqlite_in_a_transaction(trio: Cluster, shell: Terminal) -> None:
         shell.type("select 'has', count(*) from steps;\r")
         shell.expect(rf"has\|{step}\r\n")
         move(trio, node, pid)
-        # Nobody else may write, wherever it is.
+        # No other process may write, wherever sqlite runs.
         refused = trio.try_run(2, *SQLITE, "delete from steps")
         assert "database is locked" in refused.err
     shell.type("commit;\r.quit\r")
@@ -461,7 +462,7 @@ def test_vi_in_the_middle_of_an_edit(trio: Cluster, shell: Terminal) -> None:
     shell.expect("/root/text")
     [pid] = find(trio, "vi")
     for step, node in enumerate(WAYS, 1):
-        # This vi shows what is typed only with the next key, now and then and on one machine, too.
+        # This vi sometimes shows typed text only with the next key, on one machine, too.
         shell.type(f"oline {step} begun")
         move(trio, node, pid)
         shell.type(" and ended\x1b:set number!\r")
@@ -472,8 +473,8 @@ def test_vi_in_the_middle_of_an_edit(trio: Cluster, shell: Terminal) -> None:
     assert trio.run(2, "cat", "/root/text").splitlines() == lines
 
 
-# Says when it begins, when it goes on, and what it reads. The signal has a thread of its own: one
-# that comes when Python is about to read would be heard of only when it has read.
+# The job reports its start, each resumption and its input. The signal has a thread of its own: a
+# signal that comes just before Python reads would be handled only after the read.
 JOB = """\
 import os, signal, sys, threading
 def hear():
@@ -532,8 +533,8 @@ def test_a_job_in_the_foreground_as_a_group(trio: Cluster, shell: Terminal) -> N
     shell.expect(r"130\.\r\n")
 
 
-# A process that leads the session of a terminal of its own, which another one serves. For each
-# line it says what it is.
+# A session leader with a terminal of its own, which another process serves. The leader describes
+# itself at each line.
 LEADER = """\
 import os, pty, select, signal, sys
 pid, master = pty.fork()
@@ -579,5 +580,5 @@ def test_who_leads_a_session(trio: Cluster, last: int, what: str) -> None:
 
 
 def count_interrupts(worker: Worker) -> int:
-    """Return how often it has said that it got SIGINT."""
+    """Return how often the program has reported SIGINT."""
     return sum(line.endswith("interrupted") for line in worker.lines)

@@ -11,7 +11,7 @@ SLEEP = "setsid sleep {0} >/dev/null 2>&1 </dev/null & echo $!"
 
 
 def table(cluster: Cluster) -> dict[int, dict[str, Any]]:
-    """Return what `ssi ps` tells, by PID."""
+    """Return the rows of `ssi ps`, by PID."""
     rows = cluster.ssi.json("ps", str(cluster.number))
     assert len({row["pid"] for row in rows}) == len(rows), "one is there twice"
     return {row["pid"]: row for row in rows}
@@ -48,7 +48,7 @@ OF_INIT = {"/sbin/agetty", "/bin/busybox", "sshd:"}
 
 
 def commands(cluster: Cluster) -> set[str]:
-    """Return what runs, as `ssi ps` has it: what comes of the boot may still."""
+    """Return the commands that `ssi ps` lists; commands of the boot may still be running."""
     return {row["command"].split()[0] for row in cluster.ssi.json("ps", str(cluster.number))}
 
 
@@ -113,5 +113,5 @@ print(time.monotonic() - begun)
 
 
 def test_an_orphan_that_has_ended_is_gone(trio: Cluster) -> None:
-    """PID 1 of a node naps for a second after it has reaped one."""
+    """PID 1 of a node naps for a second after it has reaped an orphan."""
     assert float(trio.python(1, ORPHANS)) < 5

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.skipif(not shutil.which("passt"), reason="apt-get insta
 
 
 def free_port() -> int:
-    """Return a port of the loopback interface that nobody uses now."""
+    """Return an unused port of the loopback interface."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]

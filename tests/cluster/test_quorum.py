@@ -66,7 +66,7 @@ def test_of_two_one_lives(trio: Cluster) -> None:
 
 
 def test_of_three_sides_one_lives(trio: Cluster) -> None:
-    """All ask at once, and who has lost is not dead yet when the next is judged."""
+    """All sides ask at once, and a loser is not dead yet when the next side is judged."""
     trio.ssi("net", "-c", str(trio.number), "partition", "1", "2", "3")
     trio.run(1, "sh", "-c", "echo 1 >/root/split; sync /root/split")
     wait_until(lambda: set(trio.nodes()) == {1}, "nodes 2 and 3 are dead")
@@ -90,7 +90,7 @@ def test_a_founder_that_dies_has_a_successor(ssi: Ssi) -> None:
         wait_until(
             lambda: rings(cluster) == {1: [1], 2: [2, 3], 3: [2, 3]}, "the joiners' own ring"
         )
-        # The only one who has the root dies: now the joiners may, and one of them is the first.
+        # The only node with the root mounted dies: now the joiners may mount, one of them first.
         cluster.crash(1)
         assert joining.wait(timeout=90) == 0
         cluster.run(3, "true")
@@ -131,7 +131,7 @@ def test_a_start_ends_the_nodes_that_killed_supervisors_have_left(ssi: Ssi) -> N
     before = ssi.person.processes()
     for pid in keepers(ssi, number):
         subprocess.run(["kill", "-KILL", str(pid)], check=True)
-    # What names the processes may be gone as well: the lock of the root tells of them.
+    # The files that name the processes may be gone as well: the root's lock reveals them.
     shutil.rmtree(next(ssi.person.home.glob(f"run/ssi/{number}-*")))
     ssi("start", "1", "-c", number, *ssi.images.options)
     old = {pid for pid, words in before.items() if f"/{number}/" in words}
@@ -166,7 +166,7 @@ def test_clean_removes_what_a_crash_of_the_host_left(ssi: Ssi) -> None:
     mine = {pid for pid, words in before.items() if f"/{number}/" in words}
     assert not mine & ssi.person.processes().keys()
     assert not list(ssi.person.home.glob(f"run/ssi/{number}-*"))
-    # What was on its disk is still there.
+    # The data on the cluster's disk is still there.
     ssi("start", "1", "-c", number, *ssi.images.options)
     ssi("stop", number)
     ssi("clean", "--kept", number)

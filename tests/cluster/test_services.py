@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What apt installs runs: once in the cluster or on each node, whatever dies."""
+"""Services that apt installs run once in the cluster or on each node, whatever dies."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ def run(cluster: Cluster, node: int, *words: str) -> Process:
 
 
 def heard(process: Process) -> str:
-    """Return the next line that it says."""
+    """Return the program's next line of output."""
     assert process.stdout
     return process.stdout.readline().decode().strip()
 
@@ -94,7 +94,7 @@ def test_who_waits_moves(trio: Cluster) -> None:
     assert heard(waiter) == "woken"
 
 
-# Has what only one kernel can have, and a child that has it as well.
+# Shares with a child an object that only one kernel can have.
 ONE_KERNELS = """\
 import mmap, os, signal
 memory, counter, file = mmap.mmap(-1, 4096), os.eventfd(0), os.memfd_create("one")
@@ -168,7 +168,7 @@ def test_a_file_without_a_name_stays_one(trio: Cluster, ways: tuple[int, ...]) -
         trio.run(1, "migrate", str(node), child)
     trio.run(1, "kill", "-USR1", parent)
     assert heard(process) == f"by the child on node{ways[-1]} mapped 7 False"
-    # At home it may have ended with the command.
+    # At home the child may have ended with the command.
     trio.try_run(1, "kill", child)
 
 
@@ -203,7 +203,7 @@ def test_workers_of_a_pool_move(trio: Cluster, method: str) -> None:
 
 
 def test_daemons_are_killed_meanwhile(trio: Cluster) -> None:
-    # What is run by way of a daemon hears that it is gone.
+    # A daemon's commands notice the daemon's death, so the player is detached.
     script = 'setsid python3 -c "$@" >/root/played 2>&1 </dev/null &'
     trio.run(
         1,

@@ -59,7 +59,7 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
     with attached(duo, 1) as terminal:
         terminal.log_in()
         terminal.type("reboot\r")
-        # Who sits at a console, or has a window with it, goes on there.
+        # An attached console, or its window, stays attached across the reboot.
         terminal.expect("node1 reboots")
         terminal.expect("login: ")
         terminal.leave()
@@ -139,7 +139,7 @@ def test_one_node_leaves_in_order(duo: Cluster) -> None:
     duo.run(1, "tee", "-a", "/etc/inittab.ssi", given=f"tr:3:respawn@all:{path}\n".encode())
     duo.run(1, "telinit", "q")
     duo.run(1, "sh", "-c", "until pgrep -x sleep; do sleep 0.1; done")
-    # The init node is the one that leaves: what it has for the cluster goes to the other.
+    # The init node leaves: its clusterwide duties go to the other node.
     duo.run(2, "clusternode_shutdown", "1")
     wait_until(lambda: set(duo.nodes()) == {2}, "node1 is off")
     assert "the service ends" in console(duo, 1)

@@ -10,7 +10,7 @@ import pytest
 
 from support.clusters import Cluster, answers, kill_daemon, stop_daemon, wait_until
 
-# Somebody to send to: says which signals come, from whom, with which value.
+# The target: prints each signal that comes, with its sender and value.
 TARGET = """\
 import os, signal, sys, threading
 os.setresgid(int(sys.argv[1]), int(sys.argv[1]), int(sys.argv[1]))
@@ -26,7 +26,7 @@ while True:
     print(info.si_signo, info.si_pid, info.si_uid, flush=True)
 """
 
-# Makes one call as somebody; prints its result or the name of its error.
+# Makes one call as a given user; prints its result or the name of its error.
 CALL = """\
 import ctypes, errno, os, signal, sys
 uid, what, *numbers = sys.argv[1:]
@@ -70,18 +70,18 @@ class Target:
         self.pid, self.thread = map(int, self.next_line().split())
 
     def next_line(self) -> str:
-        """Return the next line that it says."""
+        """Return the process's next line of output."""
         assert self._process.stdout
         return self._process.stdout.readline().decode()
 
     def end(self) -> None:
-        """End it."""
+        """End the process."""
         self.cluster.try_run(self.node, "kill", "-9", str(self.pid))
         self._process.wait()
 
 
 def call(cluster: Cluster, node: int, uid: int, what: str, *numbers: int) -> tuple[str, int]:
-    """Make a system call on `node`; return what it gave, and who made it."""
+    """Make a system call on `node`; return the result and the caller's PID."""
     words = [str(uid), what, *map(str, numbers)]
     result, pid = cluster.python(node, CALL, *words).split()
     return result, int(pid)
@@ -164,7 +164,7 @@ def test_odd_numbers_are_judged_as_by_the_kernel(trio: Cluster, alices: Target) 
         for node in (3, 1):
             assert call(trio, node, ALICE, how, target, usr1)[0] == "None", (how, node)
             assert alices.next_line().split()[0] == str(usr1)
-    # Nobody is his: that is none of the errors of kill(-1).
+    # Bob owns no process, which is no error for kill(-1).
     assert call(trio, 1, BOB, "kill", -1, usr1)[0] == "None"
     assert "Traceback" not in (trio.logs / "node1.log").read_text()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A process that cannot be restored where something stands for it stays where it was."""
+"""A process stays if it cannot replace its ghost, remnant, placeholder or stand-in."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def check_stays(
 
 
 def is_stopped(cluster: Cluster, node: int, pid: str) -> bool:
-    """Tell whether the kernel of a node has it stopped."""
+    """Tell whether the process is stopped in the kernel of a node."""
     return "\nState:\tT" in cluster.run(node, "cat", f"/run/ssi/proc/{pid}/status")
 
 
@@ -83,7 +83,7 @@ def test_its_ghost_is_there_again(trio: Cluster, parent: Parent, missing: str) -
         assert parent.where == "node2"
     trio.run(1, "kill", child)
     assert parent.wait(child) == signal.SIGTERM
-    # What the ghost gets, and what it is asked for.
+    # The ghost still handles signals and requests.
     trio.run(1, "kill", "-CHLD", parent.pid)
     move(trio, parent.pid, 3, 1)
     assert parent.ask("poll") == ["none"]

@@ -29,7 +29,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def trio(own: Cluster) -> Iterator[Cluster]:
-    """They, all up; no segment is left."""
+    """The three nodes, all up; no segment is left."""
     own.restore(1, 2, 3)
     yield own
     wait_until(lambda: not list_files(own), "all files are gone")
@@ -37,7 +37,7 @@ def trio(own: Cluster) -> Iterator[Cluster]:
 
 @pytest.fixture
 def key() -> int:
-    """A key that nobody uses."""
+    """An unused key."""
     return next(_keys)
 
 
@@ -49,18 +49,18 @@ def refused(action: Callable[[], object]) -> str:
 
 
 def list_files(cluster: Cluster) -> list[str]:
-    """Return what segments are kept in."""
+    """Return the files that hold segments."""
     return cluster.run(1, "sh", "-c", "ls /cluster/sysv.* 2>/dev/null || true").split()
 
 
 def nattch(actor: IpcActor, memory: int) -> int:
-    """Return how often it is attached."""
+    """Return how often the segment is attached."""
     found: int = actor.do("about", memory)[4]
     return found
 
 
 def see(cluster: Cluster, node: int, memory: int) -> list[str]:
-    """Return its row of /proc/sysvipc/shm."""
+    """Return the segment's row of /proc/sysvipc/shm."""
     rows = [row.split() for row in cluster.run(node, "cat", "/proc/sysvipc/shm").splitlines()]
     return next((row for row in rows if row[1] == str(memory)), [])
 
@@ -84,7 +84,7 @@ def test_a_key_is_one_segment(trio: Cluster, key: int) -> None:
         one.do("put", memory, 12000, "behind")
         assert [actor.do("get", memory, 0, 10) for actor in (one, two)] == ["from three"] * 2
         assert two.do("get", memory, 12000, 6) == "behind"
-        # What one adds nobody loses.
+        # No process's addition is lost.
         adding = [actor.begin("add", memory, 4096, 1, 20000) for actor in (one, two, three)]
         for doing in adding:
             doing.result()
@@ -93,7 +93,7 @@ def test_a_key_is_one_segment(trio: Cluster, key: int) -> None:
 
 
 def test_who_sleeps_in_it_is_woken(trio: Cluster) -> None:
-    """Before another node has it and afterwards."""
+    """A waiter is woken both before and after another node attaches the segment."""
     with using(trio, 1, 1, 2) as [one, other, two]:
         memory = one.do("shmget", 0, 4096)
         for actor in (one, other):
@@ -101,7 +101,7 @@ def test_who_sleeps_in_it_is_woken(trio: Cluster) -> None:
         early = other.begin("futex", memory, 64, WAIT, 0)
         early.wait_blocked()
         two.do("shmat", memory)
-        # It looks again, as its place is another one.
+        # The waiter wakes to check again, as the futex is in another place now.
         assert early.result() == 0
         late = other.begin("futex", memory, 64, WAIT, 0)
         late.wait_blocked()
@@ -127,7 +127,7 @@ def test_attachments_are_counted_everywhere(trio: Cluster, key: int) -> None:
         two.do("shmdt", memory)
         assert [nattch(actor, memory) for actor in (one, two, three)] == [1] * 3
         assert three.do("about", memory)[2] == one.pid
-        # Removed, it is there as long as somebody has it, and by its number only.
+        # A removed segment lasts while a process has it attached, and is found by number only.
         two.do("shmat", memory)
         three.do("rmid", MEMORY, memory)
         assert refused(lambda: one.do("shmget", key, 4096, 0)) == "ENOENT"
@@ -183,7 +183,7 @@ def test_processes_with_it_stay(trio: Cluster) -> None:
 
 
 def test_daemons_are_killed(trio: Cluster, key: int) -> None:
-    """The segment is node 1's; those of both nodes that use it are killed in each phase."""
+    """The segment is node 1's; the daemons of both nodes that use it are killed in each phase."""
 
     def kill(*nodes: int) -> None:
         for node in nodes:
@@ -203,7 +203,7 @@ def test_daemons_are_killed(trio: Cluster, key: int) -> None:
         home.do("shmdt", memory)
         other.do("rmid", MEMORY, memory)
         kill(1, 2)
-        # There is no daemon that could hear of it.
+        # No daemon is running to hear of the detach.
         other.do("shmdt", memory)
         wait_until(lambda: not list_files(trio), "it is gone")
         assert refused(lambda: other.do("shmat", memory)) == "EINVAL"
@@ -221,7 +221,7 @@ def test_its_home_dies(trio: Cluster, key: int) -> None:
         home.do("set_mode", MEMORY, memory, 0o640)
         two.do("put", memory, 0, "from two")
         trio.crash(3)
-        # Node 1 never had it.
+        # Node 1 never had the segment.
         assert one.do("shmget", key, 4096, 0) == memory
         one.do("shmat", memory)
         assert one.do("get", memory, 0, 8) == "from two"

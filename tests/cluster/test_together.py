@@ -52,7 +52,7 @@ def test_there_is_no_way_back_to_the_ramdisk(trio: Cluster) -> None:
     mounts = trio.run(1, "cat", "/proc/self/mounts")
     assert "rootfs" not in mounts
     assert trio.try_run(1, "ls", "/init").status == 2
-    # A user namespace of one's own works, which a mere chroot would forbid.
+    # A new user namespace works, which a mere chroot would forbid.
     assert trio.run(1, "unshare", "--user", "--map-root-user", "id", "-u").strip() == "0"
 
 
@@ -69,7 +69,7 @@ for _ in range(int(sys.argv[3])):
 
 
 def finish(*processes: subprocess.Popen[bytes]) -> list[bytes]:
-    """Wait for `processes`, which must succeed; return what they printed."""
+    """Wait for `processes`, which must succeed; return their output."""
     outputs = []
     for process in processes:
         out, err = process.communicate(timeout=120)

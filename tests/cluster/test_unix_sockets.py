@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Unix sockets on the root connect processes on all nodes as one does on one machine."""
+"""Unix sockets on the root connect processes on all nodes as they do on one machine."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def trio(own: Cluster) -> Cluster:
-    """They, all up."""
+    """The three nodes, all up."""
     own.restore(1, 2, 3)
     return own
 
 
 @pytest.fixture
 def path() -> str:
-    """Where a socket may be."""
+    """A path for a socket."""
     return f"/root/socket{next(_numbers)}"
 
 
@@ -53,7 +53,7 @@ def pair(request: pytest.FixtureRequest, own: Cluster) -> Iterator[tuple[Actor, 
 
 @pytest.fixture(params=PAIRS[1:], ids=lambda pair: f"{pair[1]}to{pair[0]}")
 def apart(request: pytest.FixtureRequest, own: Cluster) -> Iterator[tuple[Actor, Actor]]:
-    """They, on two nodes."""
+    """Server and client, on two nodes."""
     with acting(own, *request.param) as (server, client):
         yield server, client
 
@@ -126,7 +126,7 @@ def check_who_closes_is_heard(server: Actor, client: Actor, path: str) -> None:
 
 
 def is_broken(actor: Actor, fd: int) -> bool:
-    """Tell whether nobody takes what is written."""
+    """Tell whether the connection has no reader."""
     try:
         actor.do("write", fd, "x")
     except Refused as error:
@@ -187,7 +187,7 @@ def test_who_may_not_open_it_has_it(own: Cluster, path: str) -> None:
 
 
 def test_what_cannot_be_passed_on_is_missed_by_all(own: Cluster, path: str) -> None:
-    """Its connection ends, and no other one; nor does what opens files if that is killed."""
+    """Only the affected connection ends; killing the opener of files ends no other either."""
     with acting(own, 1, 2) as [server, client]:
         file = server.do("open", "/etc/passwd", os.O_RDONLY)
         here, there = join(server, client, path)
@@ -205,7 +205,7 @@ def test_what_cannot_be_passed_on_is_missed_by_all(own: Cluster, path: str) -> N
 
 
 def kill_opener(cluster: Cluster, node: int) -> None:
-    """Kill who opens files that have been passed on to a node."""
+    """Kill the process that opens the files passed to a node."""
     words = ["exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c"]
     cluster.ssi(*words, "kill -9 $(pidof unixopener)")
 
@@ -219,10 +219,10 @@ def test_credentials(own: Cluster, path: str, nodes: tuple[int, int]) -> None:
         root = client.do("connect", path)
         accepted = server.do("accept", listening)
         assert server.do("credentials", accepted) == [client.pid, 0, 0]
-        # Who has called listen() was root yet.
+        # The server was still root when it called listen().
         assert client.do("credentials", root) == [server.pid, 0, 0]
         client.do("become", 1000, 1001, [1002, 1003])
-        # Only who may write to it may connect.
+        # Connecting needs write permission on the socket.
         own.run(3, "chmod", "700", path)
         assert refuses(errno.EACCES, client, "connect", path)
         own.run(3, "sh", "-c", "chown :1003 $0; chmod 720 $0", path)
@@ -234,7 +234,7 @@ def test_credentials(own: Cluster, path: str, nodes: tuple[int, int]) -> None:
 
 
 def test_who_has_come_by_onnode_is_himself(own: Cluster, path: str) -> None:
-    """His PID is in use where the server is: his ghost has it."""
+    """The client's PID is in use on the server's node: the client's ghost has it."""
     script = (
         'import os, socket; one = socket.socket(socket.AF_UNIX); one.connect("'
         + path
@@ -257,11 +257,11 @@ def test_errors(apart: tuple[Actor, Actor], path: str) -> None:
     server, client = apart
     assert refuses(errno.ENOENT, client, "connect", path)
     bound = server.do("bind", path, "stream", None)
-    assert refuses(errno.ECONNREFUSED, client, "connect", path)  # nobody listens
+    assert refuses(errno.ECONNREFUSED, client, "connect", path)  # no listener
     assert refuses(errno.EADDRINUSE, client, "bind", path)
     assert refuses(errno.EPROTOTYPE, client, "connect", path, "packet")
     server.do("close", bound)
-    assert refuses(errno.ECONNREFUSED, client, "connect", path)  # nobody has it
+    assert refuses(errno.ECONNREFUSED, client, "connect", path)  # no socket is bound
     server.do("unlink", path)
     first = server.do("bind", path)
     server.do("rename", path, f"{path}.old")
@@ -284,7 +284,7 @@ def test_a_full_backlog(own: Cluster, apart: tuple[Actor, Actor], path: str) -> 
     listening = server.do("bind", path, "stream", 0)
     fds = [client.do("connect", path)]
     assert refuses(errno.EAGAIN, client, "connect", path, "stream", True)
-    # One waits, and is interrupted.
+    # A client waits, and is interrupted.
     script = f'import socket; socket.socket(socket.AF_UNIX).connect("{path}")'
     words = ("timeout", "-s", "INT", "1", "python3", "-c", script)
     assert "KeyboardInterrupt" in own.try_run(client.node, *words).err
@@ -292,7 +292,7 @@ def test_a_full_backlog(own: Cluster, apart: tuple[Actor, Actor], path: str) -> 
     waiting.wait_blocked()
     first = server.do("accept", listening)
     fds.append(waiting.result())
-    # He who was interrupted is not there.
+    # The interrupted client is not in the backlog.
     second = server.do("accept", listening)
     client.do("write", fds[1], "second")
     assert server.do("read", second, 100) == "second"
@@ -348,12 +348,12 @@ def check_what_arrives(giver: Actor, by: int, taker: Actor, to: int) -> None:
     for actor, fds in ((giver, given[1:]), (taker, taken)):
         for fd in fds:
             actor.do("close", fd)
-    # As many as may go at once; some for which there is no room.
+    # Pass the most descriptors that a message may carry; then more than the receiver has room for.
     for most in (253, 1):
         giver.do("send_fds", by, "x", [file] * 253)
         text, taken, is_cut = taker.do("receive", to, 100, most)
         assert (text, is_cut) == ("x", most == 1)
-        # The room that there is for one is for two.
+        # A buffer for one descriptor has room for two.
         assert len(taken) == most or most == 1
         for fd in taken:
             taker.do("close", fd)
@@ -362,7 +362,7 @@ def check_what_arrives(giver: Actor, by: int, taker: Actor, to: int) -> None:
 
 
 def check_where_in_the_stream(giver: Actor, by: int, taker: Actor, to: int) -> None:
-    """They come with the first byte of their message, and no others with it."""
+    """Check that descriptors come with the first byte of their message, and no others do."""
     file = giver.do("open", FILE, os.O_RDONLY)
     giver.do("write", by, "before")
     giver.do("send_fds", by, "first", [file])
@@ -385,7 +385,7 @@ def check_where_in_the_stream(giver: Actor, by: int, taker: Actor, to: int) -> N
 
 
 def check_without_a_name(giver: Actor, by: int, taker: Actor, to: int) -> None:
-    """It lives for as long as somebody has it, and be it nobody but the socket."""
+    """Check that an unlinked file lives while a process, or only the socket, holds it."""
     file = giver.do("open", f"{FILE}.gone", os.O_RDWR | os.O_CREAT)
     giver.do("write", file, "still there")
     giver.do("unlink", f"{FILE}.gone")
@@ -398,7 +398,7 @@ def check_without_a_name(giver: Actor, by: int, taker: Actor, to: int) -> None:
 
 
 def check_what_is_refused(giver: Actor, by: int, taker: Actor, to: int) -> None:
-    """The sender hears it, and nothing has been sent."""
+    """Check that the sender gets the error, and that nothing has been sent."""
     file = giver.do("open", FILE, os.O_RDONLY)
     for others in ([by], [file, by], [file, giver.do("open", "/dev/tty", os.O_PATH)]):
         assert refuses(errno.EPERM, giver, "send_fds", by, "x", others)
@@ -452,7 +452,7 @@ def check_datagrams(server: Actor, client: Actor, path: str) -> None:
 
 
 def check_answers(server: Actor, client: Actor, path: str) -> None:
-    """Who receives a datagram knows its sender, and can answer."""
+    """Check that the receiver of a datagram knows the sender, and can answer."""
     here = server.do("bind", path, "dgram")
     for name in (f"{path}.one", f"{path}.other", f"{path}.one"):
         there = client.do("bind", name, "dgram")
@@ -469,7 +469,7 @@ def check_answers(server: Actor, client: Actor, path: str) -> None:
 
 
 def check_answers_to_who_is_connected(server: Actor, client: Actor, path: str) -> None:
-    """It takes datagrams from its peer alone."""
+    """Check that a connected socket takes datagrams from its peer alone."""
     own = f"{path}.own"
     here, stranger = (server.do("bind", name, "dgram") for name in (path, f"{path}.stranger"))
     there = client.do("bound_then_connected", own, path, "dgram")
@@ -479,7 +479,7 @@ def check_answers_to_who_is_connected(server: Actor, client: Actor, path: str) -
     assert client.do("receive_from", there, 100) == ["answer", path]
     assert refuses(errno.EPERM, server, "send_from", stranger, own, "from nobody")
     client.do("connect_to", there, f"{path}.stranger")
-    # Between nodes who may no more hears it later.
+    # Between nodes, a sender that is no longer the peer gets its error later.
     with contextlib.suppress(Refused):
         server.do("send_from", here, own, "from nobody")
     server.do("send_from", stranger, own, "from its peer")
@@ -535,14 +535,14 @@ def test_what_led_to_and_from_sockets_that_are_closed_ends(
         client.do("close", there)
         client.do("unlink", name)
         assert server.do("read", here, 100) == f"the last words of {number}"
-    # One way to the server is left, whose end nobody has asked for yet.
+    # One connection to the server is left, whose end no call has asked for yet.
     for node, most in before.items():
         wait_until(lambda: count_fds(own, node) <= most + 3, "they end")  # noqa: B023
     server.do("close", here)
 
 
 def is_deaf(client: Actor, there: int) -> bool:
-    """Tell whether nobody is there for a datagram."""
+    """Tell whether a datagram finds no receiver."""
     try:
         client.do("write", there, "x")
     except Refused as error:
@@ -554,7 +554,7 @@ def is_deaf(client: Actor, there: int) -> bool:
 
 
 def test_the_servers_node_dies(trio: Cluster, path: str) -> None:
-    """What it said is read to the end; who waits for it hears that there is nobody."""
+    """Clients read the server's data to the end; waiting clients hear that the server is gone."""
     with acting(trio, 1, 3) as [client, server]:
         listening = server.do("bind", path, "stream", 0)
         there = client.do("connect", path)
@@ -590,13 +590,13 @@ def test_the_servers_node_dies(trio: Cluster, path: str) -> None:
         wait_until(functools.partial(is_deaf, client, gram), "the client hears it")
         assert refuses(errno.EPIPE, client, "write", there, "x")
         assert refuses(errno.ECONNREFUSED, client, "connect", path)
-        # Its file can be bound anew at once.
+        # The socket's path can be bound again at once.
         client.do("unlink", path)
         client.do("bind", path)
 
 
 def fails(doing: Doing) -> int:
-    """Return the error by which it ends."""
+    """Return the error with which a call ends."""
     with pytest.raises(Refused) as caught:
         doing.result()
     return caught.value.number
@@ -620,12 +620,12 @@ def test_the_clients_node_dies(trio: Cluster, path: str) -> None:
         trio.crash(3)
         assert reading.result() == "the last words"
         wait_until(lambda: is_broken(server, here), "the server hears it")
-        # What has arrived has its descriptor.
+        # Each message that has arrived has its descriptor.
         assert 500 <= server.do("drain", files, 500, 10**6) < 10**6
         to_nobody = ("send_from", grams, own, "to nobody")
         wait_until(lambda: not can(server, *to_nobody), "nobody hears an answer")
         assert refuses(errno.ECONNREFUSED, server, *to_nobody)
-        # Of those that had not been accepted one was connected; the other one is not left behind.
+        # One of the two unaccepted clients was connected; nothing is left of the other client.
         accepted = server.do("accept", listening)
         assert server.do("read_all", accepted) == ""
         wait_until(lambda: not children(trio, 1), "nobody waits for the dead")
@@ -651,7 +651,7 @@ def children(cluster: Cluster, node: int) -> str:
 
 @pytest.mark.parametrize("victims", [(2,), (1, 2)], ids=str)
 def test_daemons_are_killed(trio: Cluster, path: str, victims: tuple[int, ...]) -> None:
-    """What is connected goes on; who waits waits on."""
+    """Connections go on, and waiting callers keep waiting."""
 
     def kill() -> None:
         for node in victims:
@@ -691,5 +691,5 @@ def test_daemons_are_killed(trio: Cluster, path: str, victims: tuple[int, ...]) 
         texts: list[str] = []
         while not texts or texts[-1] != "third":
             texts.append(server.do("read_all", server.do("accept", listening)))
-        # Those that a killed daemon had connected ended at once.
+        # The connections that a killed daemon had made ended at once.
         assert set(texts[:-1]) <= {""}

@@ -32,7 +32,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def trio(own: Cluster) -> Cluster:
-    """They, all up."""
+    """The three nodes, all up."""
     own.restore(1, 2, 3)
     return own
 
@@ -55,7 +55,7 @@ def refuses(number: int, actor: Actor, *words: object) -> bool:
 
 
 def pass_on(giver: Actor, by: int, taker: Actor, to: int, *fds: int) -> list[int]:
-    """Give descriptors away; return what they are there."""
+    """Pass descriptors on; return their numbers in the receiver."""
     giver.do("give_away", by, "x", fds)
     _, taken, _ = taker.do("receive", to, 100, len(fds))
     assert len(taken) == len(fds)
@@ -120,7 +120,7 @@ def check_a_read_end(giver: Actor, by: int, taker: Actor, to: int) -> None:
     taker.do("blocking", come, True)
     words = taker.cluster.run(taker.node, "cat", f"/proc/{taker.pid}/cantmove")
     assert f"descriptor {come} is the pipe /devfs/.stream{giver.node}-" in words
-    # Children have it as well; who is the last one says when it is closed.
+    # Children inherit the descriptor; the pipe closes with the last copy.
     also = taker.do("dup", come)
     taker.do("close", come)
     giver.do("write", writing, "inherited")
@@ -153,7 +153,7 @@ def check_a_full_pipe(giver: Actor, by: int, taker: Actor, to: int) -> None:
     _, [come], _ = taker.do("receive", to, 100, 8)
     filled = taker.do("fill", come)
     assert filled == 65536
-    # That one does not wait is not the giver's affair.
+    # The taker's nonblocking writes do not make the giver nonblocking.
     waiting = giver.begin("write", writing, "y")
     waiting.wait_blocked()
     blocked = taker.begin("write", come, "z" * 5000)
@@ -191,7 +191,7 @@ def check_a_fifo(giver: Actor, by: int, taker: Actor, to: int) -> None:
     waiting.wait_blocked()
     taker.do("close", far)
     assert waiting.result() == ""
-    # The one that another node has is passed on as well.
+    # A FIFO whose pipe is on another node is passed on as well.
     again = taker.begin("open", path, os.O_WRONLY)
     writing = again.result()
     [back] = pass_on(taker, to, giver, by, writing)
@@ -225,7 +225,7 @@ def check_a_terminal(giver: Actor, by: int, taker: Actor, to: int) -> None:
 
 
 def read_line(actor: Actor, fd: int, begun: str = "") -> str:
-    """Return what a terminal's master says up to the end of a line; it may come in pieces."""
+    """Read a terminal's master up to the end of a line, which may come in pieces."""
     while not begun.endswith("\n"):
         begun += actor.do("read", fd, 100)
     return begun
@@ -311,7 +311,7 @@ def test_nobody_takes_them(trio: Cluster) -> None:
         _, [come], _ = client.do("receive", there, 100, 8)
         client.do("write", come, "late")
         assert waiting.result() == "late"
-        # Who takes no descriptors loses the connection, and with it what was on its way.
+        # A receiver that takes no descriptors loses the connection, and the descriptors in transit.
         client.do("close", there)
         here, there = join(server, client)
         client.do("takes_fds", there, 0)
@@ -327,7 +327,7 @@ def test_nobody_takes_them(trio: Cluster) -> None:
 
 
 def test_daemons_are_killed(trio: Cluster) -> None:
-    """What waits goes on, each byte arrives once; what is on its way arrives, and none stays."""
+    """Waiting calls go on, each byte arrives once; descriptors in transit arrive, none leaks."""
     with acting(trio, 1, 2, via=3) as [giver, taker]:
         to, by = join(taker, giver)
         pipes = [giver.do("pipe") for _ in range(4)]
@@ -363,7 +363,7 @@ def test_daemons_are_killed(trio: Cluster) -> None:
 
 
 def test_a_node_dies(trio: Cluster) -> None:
-    """What others have of it is EIO; what it had of others is closed."""
+    """The dead node's streams give EIO; its descriptors of other nodes' streams are closed."""
     with acting(trio, 1, 2) as [here, there]:
         to, by = join(here, there)
         reading, writing = here.do("pipe")
@@ -376,7 +376,7 @@ def test_a_node_dies(trio: Cluster) -> None:
         waiting = here.begin("read", come, 100)
         waiting.wait_blocked()
         polling = here.begin("poll", come, select.POLLIN, 600000)
-        # On its way, too.
+        # A descriptor in transit is closed, too.
         here.do("send_fds", to, "x", [writing])
         ending = here.begin("read", back, 100)
         ending.wait_blocked()

@@ -7,7 +7,7 @@ from support.clusters import Cluster, wait_until
 
 
 def views(cluster: Cluster) -> set[tuple[int, tuple[int, ...], int]]:
-    """Return what the nodes say of the view: number, members, init node."""
+    """Return each node's view: number, members, init node."""
     return {
         (node["view"], tuple(node["members"]), node["init_node"])
         for node in cluster.nodes().values()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Wrong input: one line that says what, perhaps one with the remedy, a status, and nothing left."""
+"""Wrong input gives one line of error, perhaps one with the remedy, a status, and no leftovers."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ def run(
 
 
 def things(ssi: Ssi) -> set[Path]:
-    """Return what clusters of the person have in his folders, but for the logs to look at."""
+    """Return the clusters' files in the person's folders, except the logs."""
     home = ssi.person.home
     places = [*home.glob("state/ssi/*"), *home.glob("state/ssi/*/*"), *home.glob("run/ssi/*")]
     return {path for path in places if "failed-boot" not in path.parts}
 
 
 def kernels_and_commands(ssi: Ssi) -> set[int]:
-    """Return the person's processes, but for those that run a process of a node that is up."""
+    """Return the person's processes, except the host processes behind a running node's."""
 
     def is_inside(pid: int, words: str) -> bool:
-        # Just forked it has its kernel's command line still; that leads its process group.
+        # A fresh fork still has its kernel's command line; the kernel leads the process group.
         try:
-            # It may have unmapped its words; a kernel or a command of the host never has.
+            # A node's process may have unmapped its argv; a kernel or a host's command never has.
             return (
                 not words
                 or "uml-userspace" in words
@@ -63,7 +63,7 @@ def kernels_and_commands(ssi: Ssi) -> set[int]:
 def refuse(
     ssi: Ssi, *words: str, before: Sequence[str] = (), env: Mapping[str, str] | None = None
 ) -> str:
-    """Run ``ssi WORDS``, which must be refused as it should be; return what it said."""
+    """Run ``ssi WORDS``, which must be refused properly; return the message."""
     processes, had = kernels_and_commands(ssi), things(ssi)
     result = run(ssi, words, before=before, env=env or {})
     assert result.status not in {0, 130}, result
@@ -155,7 +155,7 @@ def test_a_second_start_of_the_same_cluster(trio: Cluster) -> None:
 
 
 def start_with(ssi: Ssi, **images: Path) -> str:
-    """Start with other images, which must be refused; return what was said."""
+    """Start with other images, which must be refused; return the message."""
     chosen = {"kernel": ssi.images.kernel, "ramdisk": ssi.images.ramdisk, "root": ssi.images.root}
     chosen |= images
     options = ["-k", chosen["kernel"], "-i", chosen["ramdisk"], "-r", chosen["root"]]
@@ -163,7 +163,7 @@ def start_with(ssi: Ssi, **images: Path) -> str:
 
 
 def put(folder: Path, data: bytes, mode: int = 0o755) -> Path:
-    """Make a file that the person can read, and nobody would take for an image of ours."""
+    """Make a file that the person can read, and that is clearly no image of ours."""
     path = folder / f"odd-{len(list(folder.iterdir()))}"
     path.write_bytes(data)
     path.chmod(mode)
@@ -193,7 +193,7 @@ def test_a_kernel_that_ends_at_once(ssi: Ssi, kernel: str) -> None:
     path = Path(kernel)
     if kernel == "torn":
         path = put(ssi.images.kernel.parent, ssi.images.kernel.read_bytes()[:100_000])
-    # They start side by side, so any of them may be the first to die.
+    # The nodes start side by side, so any node may be the first to die.
     assert re.search("node[123] died while it booted", start_with(ssi, kernel=path))
 
 
@@ -245,7 +245,7 @@ def test_a_full_disk(ssi: Ssi) -> None:
     assert "no room left on the disk" in said
 
 
-# A disk with room for 20 MB more gets full, and somebody makes room. (With the device named, a
+# A disk with room for 20 MB more gets full, and the script makes room. (With the device named, a
 # remount takes no options of the mount, of which a user of this namespace may not set all.)
 FILL = """\
 resize() { mount -t tmpfs -o "remount,size=$1m" none "$XDG_STATE_HOME"; }
@@ -264,7 +264,7 @@ ssi exec 1 -- stat -c %s /root/big
 
 
 def test_nodes_wait_until_the_hosts_disk_has_room(ssi: Ssi) -> None:
-    """It is said at the terminal of who waits, too."""
+    """The waiting user's terminal shows the message, too."""
     small = ssi.person.home / "small"
     small.mkdir(mode=0o755, exist_ok=True)
     before = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c", FILL]
@@ -291,7 +291,7 @@ def test_a_state_folder_that_may_not_be_written(ssi: Ssi) -> None:
 
 
 def test_a_runtime_folder_too_deep_for_a_socket(ssi: Ssi) -> None:
-    """Then another folder is taken, and it works."""
+    """`ssi` takes another folder, and the cluster works."""
     deep = ssi.person.home / ("deep" * 20)
     deep.mkdir(mode=0o700, exist_ok=True)
     if ssi.person.uid is not None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`make setup`: asks for root only for what is missing, and says what for."""
+"""`make setup`: asks for root only for missing requirements, and says why."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TOOLS = {
 
 @pytest.fixture
 def tools(tmp_path: Path) -> Path:
-    """Return a folder with programs that only write down what they are asked for."""
+    """Return a folder with programs that only record their arguments."""
     for name, script in TOOLS.items():
         put(tmp_path / name, script)
     return tmp_path
@@ -52,7 +52,7 @@ def test_root_installs_what_is_missing_and_says_why(tools: Path) -> None:
     assert asked[0].endswith(" update")
     assert asked[1].endswith("install -y --no-install-recommends flex bc")
     assert "the kernel computes its time constants with it" in said
-    # A matter of taste is nobody's need.
+    # xterm is a matter of taste, not a requirement.
     assert "xterm" not in said
     assert "sudo" not in said
 

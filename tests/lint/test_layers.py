@@ -20,10 +20,10 @@ MAY_IMPORT = {
     "monitor": {"monitor", "common"},
     "top": {"top", "monitor", "api", "common"},
     "web": {"web", "monitor", "host", "common"},
-    # What a node runs is packed into the ramdisk without anything of the host's.
+    # A node's code is packed into the ramdisk without any of the host's code.
     "node": {"node", "common"},
     "cli": {"cli", "top", "web", "monitor", "host", "common"},
-    # What a node's users import: it asks the daemon and is no part of it.
+    # A node's users import the API, which asks the daemon and is no part of the daemon.
     "api": {"common"},
 }
 
@@ -64,7 +64,7 @@ def strays(tree: ast.AST, layer: str) -> list[str]:
 
 
 def rises(tree: ast.AST, package: str) -> list[str]:
-    """Return the imports of a node's `package` from what stands above it."""
+    """Return the imports of a node's `package` from higher packages."""
     above = MAY_NOT_IMPORT.get(package, set())
     parts = [name.split(".") for name in imported(tree)]
     return [
@@ -73,7 +73,7 @@ def rises(tree: ast.AST, package: str) -> list[str]:
 
 
 def misdeeds(tree: ast.AST) -> list[str]:
-    """Return what is done in `tree` that is not done here."""
+    """Return the forbidden constructs in `tree`."""
     found = [name for name in imported(tree) if name.split(".")[0] in FORBIDDEN_MODULES]
     for node in ast.walk(tree):
         if isinstance(node, ast.Call):

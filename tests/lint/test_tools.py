@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Linters are tests: what they say, they say before anything is merged."""
+"""Linters run as tests, so their findings come before a merge."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_ruff_finds_nothing() -> None:
 
 def test_ruff_finds_nothing_in_scripts_of_a_node() -> None:
     scripts = [str(path) for path in list_scripts("python3") if path.suffix != ".py"]
-    # They start often and import little: the rules of style that want pathlib are not for them.
+    # These scripts start often and import little, so the rules that want pathlib do not apply.
     check_tool("ruff", "check", "--quiet", "--select=E,F,W,B,S602,S604,S605", *scripts)
 
 
@@ -61,6 +61,6 @@ def test_header_stands_alone(header: Path) -> None:
 
 
 def test_installed_header_is_plain_c() -> None:
-    # What people include must suit their compiler's settings, not ours.
+    # The public header must suit the users' compiler settings, not ours.
     header = str(NATIVE / "libssi/ssi.h")
     check_tool("cc", "-std=c99", "-Wpedantic", "-Werror", "-fsyntax-only", header, package="gcc")

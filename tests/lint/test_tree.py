@@ -17,7 +17,7 @@ from support.tree import list_files, list_scripts
 
 
 def places_of_this_machine() -> set[str]:
-    """Return paths that mean something to nobody else."""
+    """Return paths that are specific to this machine."""
     folders = {TOP}
     if len(TOP.parts) > 2:
         folders.add(TOP.parent)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A process with one of each kind of thing that one may have; at SIGUSR1 it says how they are.
+"""A process with one resource of each kind; at SIGUSR1 the process checks them all.
 
-Each check prints its name and "ok", or what is wrong.
+Each check prints its name and "ok", or the fault.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 libc = ctypes.CDLL(None, use_errno=True)
 checks: dict[str, Iterator[None]] = {}
 folder = tempfile.mkdtemp(dir=sys.argv[1] if len(sys.argv) > 1 else "/root")
-# Before there are threads, which all block what they begin with.
+# Block the signals before there are threads, which inherit the mask.
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1, signal.SIGRTMIN, signal.SIGWINCH})
 
 
@@ -162,7 +162,7 @@ def posix_timers() -> Iterator[None]:
     make, delete, get = 222, 226, 224
     number, left = ctypes.c_int(), (ctypes.c_long * 4)()
     silent = (ctypes.c_int * 16)(0, 0, 0, 1)
-    # The kernel counts those as well that are gone.
+    # The kernel's timer numbers count deleted timers as well.
     for _ in range(20):
         assert not libc.syscall(make, 1, silent, ctypes.byref(number))
         assert not libc.syscall(delete, number)

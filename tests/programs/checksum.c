@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Four threads that go over a megabyte each, round by round; after each round one of them says its
- * number and a checksum of all. At SIGTERM, or after as many rounds as the argument says, it ends;
- * without an argument it rests between them.
+ * Four threads that go over a megabyte each, round by round; after each round one thread prints the
+ * round's number and a checksum of all memory. The program ends at SIGTERM, or after as many rounds
+ * as the argument says; without an argument it rests between rounds.
  */
 #include <pthread.h>
 #include <signal.h>

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Counts in two threads, for who is saved: counts.py FILE [READ].
+"""Counts in two threads, for the checkpoint tests: counts.py FILE [READ].
 
 Writes each number with its node into FILE, in lines of one length, and ends with 7 at SIGTERM. READ
 is open meanwhile.

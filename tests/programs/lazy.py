@@ -43,7 +43,7 @@ class Waiting(threading.Thread):
         self._has_heard = signal.sigtimedwait([signal.SIGUSR2], PATIENCE_S) is not None
 
     def hear(self) -> bool:
-        """Send it the signal; tell whether it comes."""
+        """Send the thread the signal; tell whether the signal arrives."""
         assert self.ident
         signal.pthread_kill(self.ident, signal.SIGUSR2)
         self.join()
@@ -56,7 +56,7 @@ hidden: list[int] = []
 
 
 def word(page: int) -> int:
-    """Return what the last word of a page is to be, which is never 0."""
+    """Return the expected last word of a page, which is never 0."""
     return page * 2654435761 % 2**64 | 1
 
 
@@ -104,24 +104,24 @@ class Scattered(Memory):
 
 
 def read(memory: Memory) -> int:
-    """All of it is there."""
+    """All pages are there."""
     return memory.check()
 
 
 def scattered(memory: Memory) -> int:
-    """Wherever a mapping is, all of it is there."""
+    """All pages are there, wherever a mapping is."""
     return memory.check()
 
 
 def write(memory: Memory) -> int:
-    """What is written first does not hide what is missing."""
+    """An early write does not hide the missing rest of a page."""
     for page in range(0, memory.count, 3):
         ctypes.c_uint64.from_address(memory.start + page * PAGE).value = 7
     return memory.check()
 
 
 def threads(memory: Memory) -> int:
-    """Several wait for the same pages."""
+    """Several threads wait for the same pages."""
     wrong: list[int] = []
     several = [threading.Thread(target=lambda: wrong.append(memory.check())) for _ in range(4)]
     for one in several:
@@ -132,18 +132,18 @@ def threads(memory: Memory) -> int:
 
 
 def several(memory: Memory) -> int:
-    """Threads that came along are known: the C library has a signal for each go to that one."""
+    """The C library still knows the moved threads: a signal for a thread reaches that thread."""
     return memory.check() + sum(not one.hear() for one in waiting)
 
 
 def protect(memory: Memory) -> int:
-    """What nobody may read comes along as well."""
+    """Unreadable pages come along as well."""
     wrong = int(libc.mprotect(*hidden, 3) != 0)
     return wrong + memory.check()
 
 
 def fork(memory: Memory) -> int:
-    """Who is born meanwhile has the same memory, and it is his own."""
+    """A child forked meanwhile has its own copy of the same memory."""
     children = []
     for _ in range(3):
         child = os.fork()
@@ -178,7 +178,7 @@ def remap(memory: Memory) -> int:
 
 
 def signals(memory: Memory) -> int:
-    """Signals come while it waits for pages."""
+    """Signals come while the process waits for pages."""
     count = 0
 
     def hear(_number: int, _frame: object) -> None:
@@ -193,7 +193,7 @@ def signals(memory: Memory) -> int:
 
 
 def calls(memory: Memory) -> int:
-    """The kernel reads and writes what is missing."""
+    """The kernel reads and writes missing pages."""
     half = memory.count // 2 * PAGE
     whole = (ctypes.c_char * half).from_address(memory.start)
     path = f"/var/tmp/lazy.{os.getpid()}"
@@ -205,7 +205,7 @@ def calls(memory: Memory) -> int:
     back = os.pread(fd, half, 0)
     words = [int.from_bytes(back[end - 8 : end], "little") for end in range(PAGE, half + 1, PAGE)]
     wrong = sum(found != word(page) for page, found in enumerate(words))
-    # Each second half of a page: what is missing of the other must still come.
+    # Overwrite half of each page: the missing other half must still arrive.
     zeros = os.open("/dev/zero", os.O_RDONLY)
     for page in range(memory.count // 2, memory.count):
         place = (ctypes.c_char * 2048).from_address(memory.start + page * PAGE)
@@ -220,7 +220,7 @@ def start(memory: Memory) -> int:
 
 
 def leave(_memory: Memory) -> int:
-    """It ends before all has come."""
+    """The process ends before all pages have arrived."""
     print(f"leave on {os.uname().nodename}: 0 wrong", flush=True)
     os._exit(7)
 
@@ -230,7 +230,7 @@ def bear(memory: Memory) -> int:
     child = os.fork()
     if child:
         print(child, flush=True)
-        # Before all has come.
+        # Stop the pager before all pages have arrived.
         stop = ["pkill", "-STOP", "-x", "pager"]
         subprocess.run(stop, env={**os.environ, "SSI_PROC": "local"}, check=True)
     signal.sigwait([signal.SIGUSR1])

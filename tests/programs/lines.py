@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Numbered lines by TCP: `lines.py serve PORT` answers them, `lines.py ask HOST PORT` counts.
 
-The server says its PID, and answers each line with it and its node. It does no more than one thing
-at a time. The client goes on until its input ends, then prints how many lines were answered, by
-which nodes, and the longest wait in milliseconds. It ends at once if an answer is wrong, or none.
-For each "?" of its input the client prints the node of the next answer.
+The server prints its PID, and answers each line with that line and its node, one at a time. The
+client goes on until its input ends, then prints how many lines were answered, by which nodes, and
+the longest wait in milliseconds. The client ends at once if an answer is wrong or missing. For each
+"?" of its input the client prints the node of the next answer.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def serve(port: int) -> None:
 
 
 def connect(host: str, port: int) -> socket.socket:
-    """Wait until somebody listens: at the cluster's address that is known after a second."""
+    """Wait until a server listens: the director knows of a listener after a second."""
     deadline = time.monotonic() + ANSWER_S
     while True:
         try:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A parent and a child with ends of pairs that carry messages send each other some of all sizes.
 
-Usage: messages.py FILE: until there is such a file. They say their PIDs; then of each end is said
-how many messages it has sent, and how many have arrived, each list with its digest.
+Usage: messages.py FILE: runs until FILE exists. Both processes print their PIDs; then, for each
+end, how many messages were sent and how many have arrived, each list with its digest.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ KINDS = (socket.SOCK_DGRAM, socket.SOCK_SEQPACKET)
 
 
 def say(*words: object) -> None:
-    """Print a line at once: who moves must have nothing left to print."""
+    """Print a line at once: a moving process must have no buffered output."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
@@ -45,18 +45,18 @@ def send(line: socket.socket, name: str) -> None:
 
 
 def receive(line: socket.socket, name: str) -> None:
-    """Take what comes of the other one."""
+    """Receive the other process's messages."""
     digest, count = hashlib.sha256(), 0
     while (data := line.recv(max(SIZES) + 1)) != END:
         add(digest, data)
         count += 1
         if count % 7 == 0:
-            time.sleep(5 * PAUSE_S)  # some wait in the socket now and then
+            time.sleep(5 * PAUSE_S)  # some messages wait in the socket now and then
     say(name, "arrived", count, digest.hexdigest())
 
 
 def exchange(lines: list[socket.socket], mine: str, other: str) -> None:
-    """Send and receive by all at once."""
+    """Send and receive on all sockets at once."""
     threads = [
         threading.Thread(target=work, args=(line, f"{who}-{line.type.name}"))
         for line in lines

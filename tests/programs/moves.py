@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Moves children of its own about while something is killed in the midst of it; on node 1.
 
-Each line of standard input is a case, as JSON: the nodes from and to which it moves, the point, on
-which node, and what is to happen there. Each line of output says what came of one: the node where
-the one process runs by then, or "ended" and its status; or what is wrong.
+Each line of standard input is a case, as JSON: the source and the target, the point of the fault,
+its node, and its kind. Each line of output is the outcome of a case: the node where the one process
+runs by then, or "ended" and its status; or an error.
 
-With "heavy" as argument it has so much memory that this follows it; with "connected" it talks by
-TCP.
+With "heavy" as argument a child has so much memory that the pages follow later; with "connected" a
+child talks by TCP.
 
-With a number and a seed as arguments so many moves are made of several children at once, and what
-is killed, and when, is left to chance. Each line of output is something wrong; but the last.
+With a number and a seed as arguments the program makes that many moves, of several children at
+once, and kills at random. Each line of output but the last is an error.
 """
 
 import contextlib
@@ -49,13 +49,13 @@ while True:
     time.sleep(0.02)
 """
 
-# The kernel's own /proc: on which nodes is it, and is it held?
+# Looks in the kernel's own /proc: is the process on this node, and is it held?
 LOOK = (
     "[ $1 = all ] && [ -e /run/ssi/fault ] && exit 1; cd /run/ssi/proc/$0 2>/dev/null || exit 0; "
     'tr "\\0\\n" "  " <cmdline; echo; sed -n "s/^TracerPid:.//p" status'
 )
 
-# It is read-only in the userland.
+# /run/ssi is read-only in the userland.
 SET = (
     "mount -o remount,bind,rw /run/ssi && echo $0 >/run/ssi/fault.new && "
     "mv /run/ssi/fault.new /run/ssi/fault"
@@ -99,7 +99,7 @@ class Child:
         self.last, self.node = int(number), node
 
     def count_locks(self) -> int:
-        """Return how many of the locks nobody else can get."""
+        """Return how many of the locks no other process can get."""
         count = 0
         with open(self.path, "a") as file:
             for lock in (fcntl.flock, fcntl.lockf):
@@ -111,9 +111,9 @@ class Child:
 
 
 def look(pid: str, faults: str) -> list[int] | None:
-    """Return the nodes where the process is and nobody holds it; None if that is not sure.
+    """Return the nodes where the process is and is not held; None if that is uncertain.
 
-    Nor is it while a fault has not happened that is to happen, if all are.
+    If every fault has to happen, a pending fault also makes the answer uncertain.
     """
     looking = {
         node: subprocess.Popen(
@@ -141,7 +141,7 @@ def look(pid: str, faults: str) -> list[int] | None:
 
 
 def settle(child: Child, faults: str) -> str:
-    """Wait until it is certain what has become of it; return that."""
+    """Wait until the child's fate is certain; return that fate."""
     deadline = time.monotonic() + DEADLINE_S
     found, said, locks = None, "", 0
     while time.monotonic() < deadline:
@@ -162,12 +162,12 @@ def settle(child: Child, faults: str) -> str:
                 locks = child.count_locks()
                 if locks == 2:
                     return child.wrong or f"node{found[0]}"
-                # Its node may have died just before.
+                # The child's node may have died just before.
     return f"not settled: {found}, {child.last} {child.node}, where_pid {said!r}, {locks} locks"
 
 
 def move(child: Child, node: int) -> None:
-    """Have it on a node, whatever may be just under way."""
+    """Bring the child to a node, even if another move is under way."""
     for _ in range(50):
         done = subprocess.run(
             ["migrate", str(node), child.pid], capture_output=True, text=True, check=False
@@ -259,7 +259,7 @@ class Torment:
         child.process.wait()
 
     def run(self) -> None:
-        """Move all."""
+        """Move all children."""
         threads = [
             threading.Thread(target=self.move_one, args=[number]) for number in range(CHILDREN)
         ]

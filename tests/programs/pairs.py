@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A parent and a child with one end each of a socket pair send each other bytes, and then the end.
 
-Usage: pairs.py FILE: until there is such a file. They say their PIDs; then of each is said
-what it has sent, and what of that has arrived.
+Usage: pairs.py FILE: runs until FILE exists. Both processes print their PIDs; then, for each end, a
+summary of the bytes sent and of the bytes that have arrived.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ PAUSE_S = 0.02
 
 
 def say(*words: object) -> None:
-    """Print a line at once: who moves must have nothing left to print."""
+    """Print a line at once: a moving process must have no buffered output."""
     os.write(1, (" ".join(map(str, words)) + "\n").encode())
 
 
@@ -38,7 +38,7 @@ def send(line: socket.socket, name: str) -> None:
 
 
 def receive(line: socket.socket, name: str) -> None:
-    """Take what comes of the other one until the end."""
+    """Receive the other process's bytes until the end."""
     digest, count = hashlib.sha256(), 0
     while data := line.recv(50000):
         digest.update(data)

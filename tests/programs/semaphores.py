@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Uses what processes share by memory: named semaphores, a mutex and a condition in a file.
+"""Uses objects in shared memory: named semaphores, a mutex and a condition in a file.
 
-play NAME ME ROUNDS: takes turns with the other player, each waiting for a semaphore of his own.
+play NAME ME ROUNDS: takes turns with the other player, each waiting for its own semaphore.
 count NAME TIMES: adds one to a number in /dev/shm/NAME, under a semaphore; no atomic add.
-wait NAME / post NAME: says `waits`, and what came of it; posts once.
-prepare FILE: makes mutex, condition and number in it.
+wait NAME / post NAME: says `waits`, and then the result; posts once.
+prepare FILE: makes mutex, condition and number in FILE.
 listen FILE: says `waits`, and waits on a condition in FILE for its number to be more than 0.
-shout FILE: sets it, and wakes all.
+shout FILE: sets the number, and wakes all waiters.
 """
 
 import ctypes
@@ -26,14 +26,14 @@ Words = ctypes.Array[ctypes.c_char]
 
 
 def semaphore(name: str, value: int) -> int:
-    """Return one, made if there is none."""
+    """Return a named semaphore, created if necessary."""
     found: int = libc.sem_open(f"/{name}".encode(), os.O_CREAT, 0o600, value)
     assert found, os.strerror(ctypes.get_errno())
     return found
 
 
 def take(one: int) -> None:
-    """Wait for it; raises OSError."""
+    """Wait for a semaphore; raises OSError."""
     if libc.sem_wait(one):
         raise OSError(ctypes.get_errno(), "sem_wait")
 
@@ -124,7 +124,7 @@ def listen(path: str) -> None:
 
 
 def shout(path: str, value: str) -> None:
-    """Set it, and wake all."""
+    """Set the number, and wake all waiters."""
     mutex, condition, number = shared(path, make=False)
     libc.pthread_mutex_lock(mutex)
     number.value = int(value)

@@ -40,7 +40,7 @@ class Images:
 
     @property
     def options(self) -> list[str]:
-        """They as `ssi start` wants them."""
+        """The images as options of `ssi start`."""
         return ["-k", str(self.kernel), "-i", str(self.ramdisk), "-r", str(self.root)]
 
 
@@ -59,7 +59,7 @@ def copy_images(images: Images, folder: Path) -> Images:
 
 
 def make_home(person: Person) -> None:
-    """Make a home in which `person` has built all images himself."""
+    """Make a home in which all images count as built by `person`."""
     cache = person.home / "cache/ssi"
     cache.mkdir(parents=True)
     (person.home / "run").mkdir(mode=0o700)
@@ -98,7 +98,7 @@ class Ssi:
         return Result(done.returncode, done.stdout.decode(), done.stderr.decode())
 
     def __call__(self, *words: str, given: bytes | None = None) -> str:
-        """Run ``ssi WORDS``, which must succeed; return what it printed."""
+        """Run ``ssi WORDS``, which must succeed; return the output."""
         result = self.try_(*words, given=given)
         assert result.status == 0, f"ssi {' '.join(words)}: {result}"
         return result.out
@@ -134,13 +134,13 @@ class Cluster:
         return self.ssi.try_(*words, given=given, within_s=within_s)
 
     def run(self, node: int, *argv: str, given: bytes | None = None) -> str:
-        """Run `argv` in `node`, where it must succeed; return what it printed."""
+        """Run `argv` in `node`, where it must succeed; return the output."""
         result = self.try_run(node, *argv, given=given)
         assert result.status == 0, f"node{node}: {argv}: {result}"
         return result.out
 
     def python(self, node: int, script: str, *args: str) -> str:
-        """Run the Python `script` in `node`; return what it printed."""
+        """Run the Python `script` in `node`; return the output."""
         return self.run(node, "python3", "-", *args, given=script.encode())
 
     def start_python(self, node: int, script: str, *args: str) -> subprocess.Popen[bytes]:
@@ -184,7 +184,7 @@ class Cluster:
         wait_until(lambda: self.sees_all(*nodes), f"all of {nodes} see each other: {self.nodes()}")
 
     def sees_all(self, *nodes: int) -> bool:
-        """Tell whether all of `nodes`, and nobody else, are in each of their rings."""
+        """Tell whether the ring of each of `nodes` consists of exactly `nodes`."""
         states = self.nodes()
         return set(states) == set(nodes) and all(
             state["ring"] == sorted(nodes) for state in states.values()
@@ -214,7 +214,7 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
 
 
 def wait_until(true: Callable[[], object], what: str, *, within_s: float = 60) -> None:
-    """Wait until `true()` holds: for what no event tells a person outside either."""
+    """Poll until `true()` holds: for conditions that no event reports to a user either."""
     began = time.monotonic()
     while not true():
         waited_s = time.monotonic() - began
@@ -232,17 +232,17 @@ done
 
 
 def run_in_ramdisk(cluster: Cluster, node: int, script: str) -> Result:
-    """Run a shell's script of `node`'s own, which has nothing of the root."""
+    """Run a shell script in the ramdisk of `node`, without the root."""
     return cluster.try_run(node, "sh", "-c", script, ramdisk=True)
 
 
 def kill_daemon(cluster: Cluster, node: int) -> None:
-    """Kill the daemon of `node`; the command that does it is lost with it."""
+    """Kill the daemon of `node`; the killing command is lost with the daemon."""
     run_in_ramdisk(cluster, node, f"{FIND_DAEMON} kill -9 $daemon")
 
 
 def set_fault(cluster: Cluster, node: int, fault: str) -> None:
-    """Have something die there at a point of the next move (src/ssi/node/faults.py)."""
+    """Set a fault on a node at a point of the next move (src/ssi/node/faults.py)."""
     done = run_in_ramdisk(cluster, node, f"echo {fault} >/run/ssi/public/fault")
     assert done.status == 0, done
 
@@ -252,7 +252,7 @@ def stop_daemon(
 ) -> subprocess.Popen[bytes]:
     """Stop the daemon of `node` for so long; the command is heard of no sooner than that.
 
-    `then` is what signal it gets.
+    `then` is the signal that the daemon gets afterwards.
     """
     script = f"{FIND_DAEMON} (sleep {for_s}; kill -{then} $daemon) & kill -STOP $daemon; wait"
     words = ["ssi", "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--"]

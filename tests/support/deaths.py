@@ -11,8 +11,8 @@ mount -o remount,bind,rw /run/ssi && cd /run/ssi && rm -f fault.reached && echo 
 mv fault.new fault
 """
 
-# With what the shell itself can do: the root waits for the daemon that waits for us. Who answers no
-# connection is dead: to be told so by the kernel takes a minute.
+# The script relies on the shell's builtins: the root waits for the daemon, which waits for the
+# script. A node that answers no connection counts as dead: the kernel takes a minute to say so.
 GO_ON = """\
 exec 8<>/dev/ptmx
 until [ -e /run/ssi/fault.reached ]; do sleep 0.05; done; : >$0.reached

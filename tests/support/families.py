@@ -17,7 +17,7 @@ REAL = (
 
 
 class Parent:
-    """Such a process, started on node 1."""
+    """The parent process, started on node 1."""
 
     def __init__(self, cluster: Cluster, program: str = PROGRAM) -> None:
         self._cluster = cluster
@@ -28,12 +28,12 @@ class Parent:
         self.pid, self.where = self.read()
 
     def read(self) -> list[str]:
-        """Return the next line that it says."""
+        """Return the parent's next line of output."""
         assert self.process.stdout
         return str(self.process.stdout.readline(), "ascii").split()
 
     def ask(self, *words: object) -> list[str]:
-        """Return what it answers."""
+        """Send the parent a request; return the answer."""
         assert self.process.stdin
         self.process.stdin.write((" ".join(map(str, words)) + "\n").encode())
         self.process.stdin.flush()
@@ -45,11 +45,11 @@ class Parent:
         return self.ask("fork")[0]
 
     def wait(self, pid: str) -> int:
-        """Have it wait for a child; return the status."""
+        """Make the parent wait for a child; return the status."""
         return int(self.ask("wait", pid)[0])
 
     def end(self) -> None:
-        """Have it end."""
+        """End the parent."""
         self.process.kill()
         self.process.communicate()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes in nodes that do what they are told with FIFOs and devices, and say what came of it."""
+"""Processes in nodes that use FIFOs and devices on request, and report the results."""
 
 from __future__ import annotations
 
@@ -228,7 +228,7 @@ for line in orders:
 os._exit(0)
 """
 
-# What is typed here an agent on another node hears, and what it says is printed here.
+# The bridge forwards its input to an agent on another node, and prints the agent's output.
 BRIDGE = """
 import os, socket, sys, threading, time
 deadline = time.monotonic() + 60
@@ -261,7 +261,7 @@ class Refused(Exception):
 
 
 class Doing:
-    """Something that a process has been told to do."""
+    """A request to a process."""
 
     def __init__(self, actor: Actor, name: str, number: int) -> None:
         self.number = number
@@ -272,7 +272,7 @@ class Doing:
         self._answer: dict[str, Any] | None = None
 
     def hear(self, words: dict[str, Any]) -> None:
-        """Take what the process says of it."""
+        """Take the process's report on this request."""
         self._said.put(words)
 
     def _take(self, deadline: float) -> None:
@@ -287,13 +287,13 @@ class Doing:
 
     @property
     def is_done(self) -> bool:
-        """Whether it has been done."""
+        """Whether the request has finished."""
         while not self._said.empty():
             self._take(0)
         return self._answer is not None
 
     def result(self, within_s: float = WITHIN_S) -> Any:  # noqa: ANN401
-        """Wait until it is done; return the result, or raise Refused."""
+        """Wait until the request has finished; return the result, or raise Refused."""
         deadline = time.monotonic() + within_s
         while not self.is_done:
             assert time.monotonic() < deadline, f"not within {within_s} s: {self._name}"
@@ -324,7 +324,7 @@ class Actor:
     busy: Mapping[str, int] = BUSY
 
     def __init__(self, cluster: Cluster, node: int, via: int | None = None) -> None:
-        """`via`: the node whose daemon must live for this one to be heard, another than its own."""
+        """`via`: another node, whose daemon carries the actor's requests and so must live."""
         self.cluster = cluster
         self.node = node
         self._process = self._start() if via is None else self._start_apart(via)
@@ -344,7 +344,7 @@ class Actor:
         )  # fmt: skip
 
     def _start_apart(self, via: int) -> subprocess.Popen[bytes]:
-        """Start it so that no daemon of its node has anything to do with it."""
+        """Start the process detached from the daemons of its node."""
         port = str(next(PORTS))
         script = 'setsid python3 -c "$0" $1 >/dev/null 2>&1 </dev/null & echo $!'
         self.pid = int(self.cluster.run(self.node, "sh", "-c", script, self.agent, port))
@@ -370,7 +370,7 @@ class Actor:
         return doing
 
     def do(self, name: str, *words: object) -> Any:  # noqa: ANN401
-        """Have it done; return the result, or raise Refused."""
+        """Run a request to its end; return the result, or raise Refused."""
         return self.begin(name, *words).result()
 
     def read(self, path: str, flags: int = 0) -> Doing:
@@ -386,7 +386,7 @@ class Actor:
         self.cluster.run(self.node, "kill", "-9", str(self.pid))
 
     def close(self) -> None:
-        """End it, if it has not ended."""
+        """End the process, if it has not ended."""
         assert self._process.stdin
         with contextlib.suppress(OSError):
             self._process.stdin.close()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""docs/HOWTO.md as something to type: its commands, where each is typed, what it prints."""
+"""The steps of docs/HOWTO.md: each command, where it is typed, and its output."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ def free_port() -> int:
 
 
 def no_security(_: bytes, __: str) -> Security:
-    """Return no protection: what is tested is what comes behind it."""
+    """Return no protection: the tests are about the layers above TLS."""
     return Security()
 
 
@@ -62,7 +62,7 @@ class Several:
     tasks: dict[int, asyncio.Task[None]]
 
     async def restart(self, node: int) -> None:
-        """Have the daemon of `node` end and begin anew, knowing nothing."""
+        """Restart the daemon of `node` without its state."""
         await self.stop(node)
         await self.start(node)
 
@@ -74,7 +74,7 @@ class Several:
             await task
 
     async def start(self, node: int) -> None:
-        """Begin the daemon of `node`; all know of all."""
+        """Start the daemon of `node`; all daemons know each other."""
         ics = Ics(node, CLUSTER, boot(node), places=self.places, secure=security)
         self.ics[node] = ics
         ics.hear_key({"key": put_bytes(KEY)})
@@ -83,7 +83,7 @@ class Several:
         ics.set_members(view_of(*self.ics))
 
     def show(self, *nodes: int) -> None:
-        """Have all see a view of these nodes."""
+        """Give all daemons a view of these nodes."""
         for ics in self.ics.values():
             ics.set_members(view_of(*nodes))
 
@@ -103,7 +103,7 @@ async def running(count: int) -> AsyncIterator[Several]:
 
 
 class Stranger:
-    """Somebody who writes to a daemon what he likes."""
+    """A client that sends arbitrary data to a daemon."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -132,7 +132,7 @@ class Stranger:
         return dict(json.loads(line)) if line else None
 
     async def wait_end(self) -> list[Message]:
-        """Wait until the other side closes; return what it said before."""
+        """Wait until the other side closes; return its messages until then."""
         said = []
         while (message := await self.read()) is not None:
             said.append(message)

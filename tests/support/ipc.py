@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes in nodes that use System V IPC as they are told, and say what came of it."""
+"""Processes in nodes that use System V IPC on request, and report the results."""
 
 from __future__ import annotations
 
@@ -195,13 +195,13 @@ while True:
 
 
 class IpcActor(Actor):
-    """One of them."""
+    """A process that uses System V IPC."""
 
     agent = AGENT
     busy = BUSY
 
     def interrupt(self, doing: Doing) -> None:
-        """Have a handler called by the thread that does it."""
+        """Run a signal handler in the thread that serves a request."""
         self.do("interrupt", doing.number)
 
     def lock(self, identifier: int, number: int = 0) -> Doing:
@@ -209,7 +209,7 @@ class IpcActor(Actor):
         return self.begin("semop", identifier, [[number, -1, UNDO]])
 
     def unlock(self, identifier: int, number: int = 0) -> Any:  # noqa: ANN401
-        """Give it back."""
+        """Release a semaphore."""
         return self.do("semop", identifier, [[number, 1, UNDO]])
 
 

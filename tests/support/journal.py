@@ -38,7 +38,7 @@ class Writer:
             self.records.append((time.monotonic(), int(line)))
 
     def end(self) -> None:
-        """End it, unless its node has; all it acknowledged has arrived then."""
+        """End the writer, unless its node has died; all acknowledgements have arrived then."""
         self.process.terminate()
         self.process.wait(timeout=30)
         self._thread.join(timeout=30)

@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 
 
 class SmallCluster:
-    """A cluster whose state is only what is told to it."""
+    """A cluster whose state only the test sets."""
 
     def __init__(self, *up: int, node: int = 1) -> None:
         self.node = node
@@ -43,7 +43,7 @@ class SmallCluster:
         self.changes.tell()
 
     async def commit_state(self, node: int, state: str, cause: str, *, within_s: float) -> None:
-        """Do it at once."""
+        """Commit the state at once."""
         assert within_s
         self.move(node, state, cause)
 
@@ -100,7 +100,7 @@ def _read(line: socket.socket, length: int) -> bytes:
 
 
 def read_answer(line: socket.socket) -> tuple[int, str, str]:
-    """Return status, output and error of what `line` has asked for."""
+    """Return status, output and error of the request on `line`."""
     written = {kind: bytearray() for kind in frames.Reply}
     while True:
         kind, data = read_frame(line)

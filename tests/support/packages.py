@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Debian's packages in a cluster's root, for tests of what the root itself does not have."""
+"""Debian's packages in a cluster's root, for tests of programs that the root lacks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from ssi.host.build.apt import read_acquire_options
 from support.clusters import Cluster
 
-# What the root leaves out of the packages, some of them take for given.
+# Some packages depend on files that the root leaves out.
 SCRIPT = """\
 cat >/etc/apt/apt.conf.d/99test
 mkdir -p /usr/share/man/man1
@@ -22,7 +22,7 @@ apt-get -qq update && apt-get -qq --yes --no-install-recommends install "$@" >/v
 def install_packages(cluster: Cluster, *names: str) -> None:
     """Install packages from where the root has its own.
 
-    Without a way there CI fails, and a person's test is skipped.
+    If the package source is unreachable, CI fails, and a person's test is skipped.
     """
     settings = "\n".join(read_acquire_options()) + "\n"
     done = cluster.try_run(1, "bash", "-c", SCRIPT, "install", *names, given=settings.encode(),

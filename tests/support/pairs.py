@@ -42,7 +42,7 @@ class Pair:
 
     def __init__(self, cluster: Cluster, program: str) -> None:
         self._cluster = cluster
-        # Of its own session: daemons die, and commands of the host with them.
+        # The program gets its own session: daemons die, and commands of the host with them.
         begin = f"setsid python3 /root/{program} {STOP} </dev/null >{SAID} 2>&1 &"
         cluster.run(1, "sh", "-c", f"rm -f {STOP} {SAID}; cd /; {begin}")
         wait_until(lambda: "pids" in cluster.run(1, "cat", SAID), "it has begun")
@@ -50,15 +50,15 @@ class Pair:
         self.pids = {"parent": parent, "child": child}
 
     def move(self, who: str, node: int, by: int = 1) -> bool:
-        """Move one of the two; tell whether it has moved."""
+        """Move one of the two processes; tell whether it has moved."""
         return self._cluster.try_run(by, "migrate", str(node), self.pids[who]).status == 0
 
     def wait_moved(self, who: str, node: int, by: int = 1) -> None:
-        """Move it as soon as it can: what a refused move has left may have to end."""
+        """Move a process as soon as possible: leftovers of a refused move may have to end."""
         wait_until(functools.partial(self.move, who, node, by), f"{who} moves to node{node}")
 
     def stop(self, node: int = 1) -> dict[tuple[str, str], list[str]]:
-        """Have it end; return what it says of who, and of what."""
+        """End the program; return its reports, by process and subject."""
         cluster = self._cluster
         cluster.run(node, "touch", STOP)
         wait_until(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The person whom the cluster tests are: a normal user, also when the tests run as root."""
+"""The user that runs the cluster tests' commands: a normal user, even if pytest runs as root."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ NAME = f"ssi-test-{os.getpid()}"
 
 
 class Person:
-    """A user with a home of his own, who runs commands from an installation he can read."""
+    """A user with a private home, who runs commands from a readable installation."""
 
     def __init__(self, home: Path, top: Path, uid: int | None, *, state: str = "state") -> None:
-        """`state` names the folder in his home where his clusters are kept."""
+        """`state` names the folder in the person's home where clusters are kept."""
         self.home = home
         self.state = home / state
         self.top = top
@@ -32,7 +32,7 @@ class Person:
 
     @property
     def environment(self) -> dict[str, str]:
-        """His environment, and nothing of ours."""
+        """The person's environment, with nothing of pytest's."""
         return {
             "HOME": str(self.home), "LANG": "C.UTF-8", "TERM": "xterm-256color",
             "PATH": f"{self.top}/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin",
@@ -42,8 +42,8 @@ class Person:
 
     @property
     def prefix(self) -> list[str]:
-        """The words before a command that make him run it."""
-        # Whoever started us in the background had us ignore Ctrl-C, and that is inherited.
+        """The prefix that runs a command as the person."""
+        # pytest ignores Ctrl-C when started in the background, and children inherit that.
         listening = ["env", "--default-signal=INT,QUIT"]
         if self.uid is None:
             return listening
@@ -51,7 +51,7 @@ class Person:
         return [*listening, "setpriv", *ids, "--inh-caps=-all", "--no-new-privs", "--"]
 
     def start(self, argv: Sequence[str], **options: object) -> subprocess.Popen[bytes]:
-        """Start `argv` as him; it ends with the test at the latest."""
+        """Start `argv` as the person; the command ends with the test at the latest."""
         process: subprocess.Popen[bytes] = subprocess.Popen(  # type: ignore[call-overload]
             [*self.prefix, *argv], env=self.environment, cwd=self.home, **options
         )
@@ -59,7 +59,7 @@ class Person:
         return process
 
     def settle(self) -> None:
-        """End what a test has started and not ended."""
+        """End the commands that a test has left running."""
         for process in self._started:
             process.kill()
             process.wait()
@@ -68,7 +68,7 @@ class Person:
         self._started.clear()
 
     def processes(self) -> dict[int, str]:
-        """Return his processes (or those of his clusters, when he is us): PID to command line."""
+        """Map the person's PIDs to command lines; only the clusters' if pytest is that user."""
         found = {}
         for entry in Path("/proc").iterdir():
             if not entry.name.isdigit() or int(entry.name) == os.getpid():
@@ -84,7 +84,7 @@ class Person:
         return found
 
     def wait_alone(self, *, within_s: float = 10) -> dict[int, str]:
-        """Wait until none of his processes is left; return those that are."""
+        """Wait until none of the person's processes is left; return any that remain."""
         deadline = time.monotonic() + within_s
         while (left := self.processes()) and time.monotonic() < deadline:
             time.sleep(0.05)
@@ -92,7 +92,7 @@ class Person:
 
 
 def _readable_top(home: Path) -> Path:
-    """Return an installation that he can read: the checkout, or a copy of it."""
+    """Return an installation that the person can read: the checkout, or a copy of it."""
     probe = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--",
              str(TOP / ".venv/bin/python"), "-c", "import rich"]  # fmt: skip
     if subprocess.run(probe, capture_output=True, cwd="/", check=False).returncode == 0:
@@ -105,7 +105,7 @@ def _readable_top(home: Path) -> Path:
 
 @contextlib.contextmanager
 def normal_user(home: Path) -> Iterator[Person]:
-    """Yield the person; afterwards his account, if we made one, and his processes are gone."""
+    """Yield the person; afterwards remove the person's processes, and the account if it is new."""
     if os.getuid() != 0:
         home.mkdir(mode=0o755, exist_ok=True)
         yield Person(home, TOP, None)
@@ -113,7 +113,7 @@ def normal_user(home: Path) -> Iterator[Person]:
     with contextlib.suppress(KeyError):
         pwd.getpwnam(NAME)
         subprocess.run(["userdel", NAME], check=True, capture_output=True)
-    # useradd gives him a range of subordinate users, which building a root needs.
+    # useradd gives the account a range of subordinate users, which building a root needs.
     subprocess.run(
         ["useradd", "--no-create-home", "--home-dir", str(home), NAME],
         check=True, capture_output=True,

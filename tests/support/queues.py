@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Processes in nodes that use POSIX message queues as they are told, and say what came of it."""
+"""Processes in nodes that use POSIX message queues on request, and report the results."""
 
 from __future__ import annotations
 
@@ -188,13 +188,13 @@ while True:
 
 
 class QueueActor(Actor):
-    """One of them."""
+    """A process that uses POSIX message queues."""
 
     agent = AGENT
     busy = BUSY
 
     def interrupt(self, doing: Doing) -> None:
-        """Have a handler called by the thread that does it."""
+        """Run a signal handler in the thread that serves a request."""
         self.do("interrupt", doing.number)
 
 

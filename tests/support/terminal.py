@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A person's terminal: what `ssi console` or another command shows, and what is typed there."""
+"""A person's terminal: the output of `ssi console` or another command, and typed input."""
 
 from __future__ import annotations
 
@@ -53,17 +53,17 @@ class Terminal:
 
     @property
     def shown(self) -> str:
-        """All that was shown so far."""
+        """All output so far."""
         return self._shown.getvalue().decode(errors="replace")
 
     @property
     def found(self) -> str:
-        """What the last `expect` has matched."""
+        """The match of the last `expect`."""
         match: Any = self._child.match
         return str(match.group().decode())
 
     def run(self, line: str) -> str:
-        """Have the shell run `line`; return what it printed."""
+        """Run `line` in the shell; return the output."""
         # In two parts, so that the line itself is not taken for its output.
         self.type(f"{line}; printf '<%s>' en''d\r")
         self.expect(TAKEN)

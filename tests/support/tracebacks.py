@@ -14,7 +14,7 @@ MOST = 60
 
 
 class Tracebacks:
-    """Reads what is new in the logs of a cluster's nodes and supervisor."""
+    """Reads the new lines in the logs of a cluster's nodes and supervisor."""
 
     def __init__(self, logs: Path) -> None:
         self._logs = logs

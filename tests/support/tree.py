@@ -53,7 +53,7 @@ def find_tool(name: str, package: str) -> str:
 
 
 def check_tool(name: str, *args: str, package: str | None = None) -> None:
-    """Run a tool over the project; what it says is why the test fails."""
+    """Run a tool over the project; the tool's output is the test's failure message."""
     done = subprocess.run(
         [find_tool(name, package or name), *args], cwd=TOP, check=False, text=True,
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,

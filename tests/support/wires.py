@@ -34,7 +34,7 @@ def frame(to: bytes, sender: bytes, text: bytes = b"hello") -> bytes:
 
 
 def arp_request(sender: bytes, wanted: str) -> bytes:
-    """Return a broadcast question for who has `wanted`."""
+    """Return a broadcast ARP request for `wanted`."""
     body = bytes.fromhex("0001080006040001") + sender + bytes([192, 168, 50, sender[5]])
     return BROADCAST + sender + b"\x08\x06" + body + bytes(6) + socket.inet_aton(wanted)
 

@@ -14,7 +14,7 @@ NAME_ITSELF = 'echo $$; exec "$@"'
 
 
 class Worker:
-    """Runs a program on a node; what it prints is kept."""
+    """Runs a program on a node, and keeps the output."""
 
     def __init__(self, cluster: Cluster, node: int, *words: str) -> None:
         self.lines: list[str] = []
@@ -34,18 +34,18 @@ class Worker:
             self.lines.append(line.decode().rstrip("\r\n"))
 
     def give(self, data: bytes) -> None:
-        """Have it read that."""
+        """Write to the program's input."""
         assert self._process.stdin
         self._process.stdin.write(data)
         self._process.stdin.flush()
 
     def give_no_more(self) -> None:
-        """Have it read the end of that."""
+        """Close the program's input."""
         assert self._process.stdin
         self._process.stdin.close()
 
     def go_on(self, steps: int = 2) -> None:
-        """Wait until it has said so many lines more."""
+        """Wait until the program has printed the given number of further lines."""
         wanted = len(self.lines) + steps
         wait_until(lambda: len(self.lines) >= wanted, f"it goes on: {self.lines[-3:]}")
 
@@ -61,7 +61,7 @@ class Worker:
         return found[0]
 
     def end(self) -> list[str]:
-        """Wait until it has ended, as it should; return all that it has said."""
+        """Wait until the program has ended as expected; return all its output."""
         assert self._process.stderr
         said = self._process.stderr.read().decode()
         assert self._process.wait() == 0, said
@@ -69,7 +69,7 @@ class Worker:
         return self.lines
 
     def close(self) -> None:
-        """Have nothing run on."""
+        """End the program if it still runs."""
         self._process.kill()
         self._process.wait()
         self._reader.join()

@@ -31,7 +31,7 @@ def _descriptors() -> dict[int, str]:
         try:
             found[int(entry.name)] = str(entry.readlink())
         except OSError:
-            continue  # the one that lists the folder
+            continue  # the descriptor that lists the folder
     return found
 
 
@@ -44,6 +44,6 @@ def nothing_is_left() -> Iterator[None]:
     assert not left, f"child processes left: {left}"
     new = {fd: what for fd, what in _descriptors().items() if descriptors.get(fd) != what}
     if new:
-        gc.collect()  # an object that nobody holds any more may hold it
+        gc.collect()  # an unreachable object may hold a descriptor
         new = {fd: what for fd, what in _descriptors().items() if descriptors.get(fd) != what}
     assert not new, f"descriptors left: {new}"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Running tools: what they say, what is missing, and that nothing of them is left."""
+"""Running tools: their output, missing tools, and no leftovers."""
 
 from __future__ import annotations
 

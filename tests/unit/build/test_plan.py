@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Artifacts: when they are made again, why, and what an interruption leaves."""
+"""Artifacts: when they are rebuilt, why, and the state after an interruption."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 class Made:
-    """Counts what is built."""
+    """Counts the builds."""
 
     def __init__(self) -> None:
         self.times = 0

@@ -31,7 +31,7 @@ def bash_script(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def complete(script: Path, line: str, *, names: dict[str, str] | None = None) -> set[str]:
-    """Return what bash offers at the end of `line`, with programs that print `names`."""
+    """Return bash's completions at the end of `line`, with programs that print `names`."""
     words = line.split(" ")
     fake = script.parent / "ssi"
     cases = "".join(f"{kind}) echo {said} ;;\n" for kind, said in (names or {}).items())

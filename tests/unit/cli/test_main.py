@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the command line loads: a script with many commands waits for each."""
+"""The imports of the command line: a script waits for them at each command."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_what_is_asked_often_loads_no_more_than_it_needs(verb: str) -> None:
 
 
 def test_exec_does_without_asyncio() -> None:
-    """It takes as long to load as all the rest, and scripts run many commands."""
+    """asyncio takes as long to load as all the rest, and scripts run many commands."""
     script = SHOW.replace('"rich"', '"asyncio"')
     done = subprocess.run(
         [sys.executable, "-P", "-c", script, "exec"], capture_output=True, text=True, check=True,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What commands print."""
+"""The tables that commands print."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ def receive(data: bytes, target: Path | str, *, several: bool = False) -> Copy:
 
 
 def describe(path: Path) -> dict[str, tuple[object, ...]]:
-    """Return what a copy keeps of each file at `path` and below."""
+    """Return the properties that a copy keeps, for each file at `path` and below."""
     found: dict[str, tuple[object, ...]] = {}
     for each in (path, *path.rglob("*")):
         status = each.lstat()
@@ -87,7 +87,7 @@ def test_a_folder_arrives_with_names_modes_and_times(tree: Path, tmp_path: Path)
     assert describe(tmp_path / "into" / "tree") == describe(tree)
     (tree / "deep" / "er").chmod(0o700)
     (tree / "deep" / "plain").write_text("new")
-    receive(send(tree, recursive=True)[0], tmp_path / "into")  # over what is there
+    receive(send(tree, recursive=True)[0], tmp_path / "into")  # over the existing files
     assert describe(tmp_path / "into" / "tree") == describe(tree)
 
 

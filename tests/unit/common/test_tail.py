@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files that grow, are truncated and are begun anew while they are read."""
+"""Files that grow, are truncated and are replaced while they are read."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_a_watch_tells_of_changes(path: Path) -> None:
     path.touch()
     watches = [Watch([path]), Watch([path.parent])]
     for watch in watches:
-        watch.clear()  # the folder's tells of the file, too
+        watch.clear()  # the folder's watch reports the file, too
         assert not select.select([watch], [], [], 0)[0]
         append(path, "x")
         assert select.select([watch], [], [], 5)[0]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What arrives is read into declared types or refused, whatever it is."""
+"""Any incoming message is read into declared types or refused."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How an example ends when something is not so, or is interrupted."""
+"""How an example ends at a false claim or an interruption."""
 
 from __future__ import annotations
 

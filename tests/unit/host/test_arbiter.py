@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who may mount and who dies in a split, whatever the network, the nodes and the reports do."""
+"""Which nodes may mount and which die in a split, whatever network, nodes and reports do."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ sides = st.integers(0, 2)
 class Machine(RuleBasedStateMachine):
     """Nodes on the sides of a network that comes apart, their reports late, their orders in time.
 
-    What a node does is modelled as it is: it mounts when it was admitted and its side has more than
+    A modelled node acts like a real node: it mounts when it was admitted and its side has more than
     half of all votes, as dlm_controld starts no lockspace without quorum.
     """
 
@@ -74,7 +74,7 @@ class Machine(RuleBasedStateMachine):
 
     @rule(node=nodes, side=sides)
     def move(self, node: int, side: int) -> None:
-        """The network changes; nobody has noticed yet."""
+        """The network changes; no node has noticed yet."""
         if node in self.side:
             self.side[node] = side
 
@@ -104,7 +104,7 @@ class Machine(RuleBasedStateMachine):
     @precondition(lambda self: self.side)
     @rule()
     def heal(self) -> None:
-        """The network is whole again and everybody has said so: then nobody waits."""
+        """The network is whole again and every node has said so: then no node waits."""
         for node in self.side:
             self.side[node] = 0
         for _, node in itertools.product(range(2), list(self.side)):
@@ -193,7 +193,7 @@ def test_a_founder_that_dies_before_it_mounts_has_a_successor() -> None:
         arbiter.saw(node, frozenset({1, 2, 3}))
     assert arbiter.orders()[:2] == [(1, Order.VOTE), (1, Order.ADMIT)]
     arbiter.died(1)
-    # It is admitted already and may be about to mount; it lacks only the vote.
+    # Node 2 is admitted already and may be about to mount; it lacks only the vote.
     assert arbiter.orders() == [(2, Order.VOTE)]
     assert arbiter.expected_votes == 1
 
@@ -225,7 +225,7 @@ def split_into_many() -> st.SearchStrategy[list[frozenset[int]]]:
 def test_of_any_sides_the_one_that_the_rules_name_lives(
     parts: list[frozenset[int]], data: st.DataObject
 ) -> None:
-    """Whoever reports and asks first, and however long the condemned take to die."""
+    """Whichever node reports and asks first, and however long the losers take to die."""
     everybody = frozenset().union(*parts)
     arbiter = running(*everybody)
     side_of = {node: part for part in parts for node in part}

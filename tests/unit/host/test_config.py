@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The user's defaults, as the 2002 HOWTO wrote them, and what else may be in that file."""
+"""The user's defaults, as the 2002 HOWTO wrote them, and other contents of that file."""
 
 from __future__ import annotations
 

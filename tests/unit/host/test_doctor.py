@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this machine lacks: each requirement once, with a remedy where it is not met."""
+"""The host's requirements: each is listed once, with a remedy where it is not met."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The logs of a cluster: kept from what nodes say, and read as one."""
+"""The logs of a cluster: kept from the nodes' messages, and read as one log."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a start refuses before it touches anything."""
+"""The requests that a start refuses before it touches anything."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_a_running_cluster_whose_folder_was_removed_is_left_alone(request_: Star
 
 
 def test_a_root_that_somebody_has_locked_is_refused(request_: StartRequest) -> None:
-    """It may be a kernel that we cannot see, in another container or of another user."""
+    """The lock's owner may be an invisible kernel, in another container or of another user."""
     PLACE.logs.mkdir(parents=True)
     make_runtime(PLACE)
     PLACE.root.write_bytes(Path(request_.root).read_bytes())

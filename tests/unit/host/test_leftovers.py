@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a crash left goes; what somebody uses, or what is not ours, stays."""
+"""Leftovers of a crash are removed; anything in use, or not ours, stays."""
 
 from __future__ import annotations
 

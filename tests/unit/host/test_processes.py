@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What nodes tell of their processes."""
+"""The nodes' reports of their processes."""
 
 from __future__ import annotations
 

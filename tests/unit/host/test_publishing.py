@@ -177,7 +177,7 @@ def test_without_passt_a_cluster_starts_and_publishes_nothing(
 
 
 def check_sum(frame: bytes) -> int:
-    """Return what a receiver makes of the TCP checksum in a frame of IPv6: 0 if it is right."""
+    """Verify the TCP checksum in a frame of IPv6 as a receiver does; return 0 if it is right."""
     segment = frame[54:]
     words = frame[22:54] + struct.pack(">II", len(segment), socket.IPPROTO_TCP) + segment
     total = sum(struct.unpack(f">{len(words) // 2}H", words))
@@ -195,7 +195,7 @@ def test_a_port_of_ipv6_leads_to_the_first_address_of_ipv6() -> None:
             gateway, own = map(pack, ("fd98:6bff:c543:cfa4::253", ADDRESS6))
             assert syn[22:54] == gateway + own
             assert check_sum(syn) == 0
-            # The end of the connection, as a server refuses it: it finds back.
+            # A server refuses the connection, and the reset reaches the client.
             ports, number = syn[54:58], int.from_bytes(syn[58:62], "big") + 1
             reset = struct.pack(">4xIBBHHH", number, 5 << 4, 0x14, 0, 0, 0)
             answer = ports[2:] + ports[:2] + reset

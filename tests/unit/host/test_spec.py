@@ -106,7 +106,7 @@ def test_a_running_cluster_is_found_whatever_the_run_time_folder_is_by_now(
 def test_a_cluster_that_an_older_version_has_started_is_found(tmp_path: Path) -> None:
     place = ClusterPlace(10001)
     (tmp_path / "run" / "10001").mkdir(parents=True)
-    assert list_running() == []  # it may be of another state folder
+    assert list_running() == []  # the cluster may be of another state folder
     place.state.mkdir(parents=True)
     place.lock.touch()
     assert list_running() == [place]

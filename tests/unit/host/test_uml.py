@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A virtual node's command line, and what its kernel notifies."""
+"""A virtual node's command line, and its kernel's notifications."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Faults: what people type, what goes over sockets, what people read."""
+"""Faults: as people type them, as they go over sockets, and as they are printed."""
 
 from __future__ import annotations
 

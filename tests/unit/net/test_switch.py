@@ -186,7 +186,7 @@ def test_drops_about_as_much_as_asked_for() -> None:
             got = 0
             while (await receive(wires[2]))[14:] != b"last":
                 got += 1
-            # Some were still unread when the fault was lifted; six sigma around the rest.
+            # Some frames were still unread when the fault was lifted; six sigma around the rest.
             assert 1380 < got <= 2000
 
     run(test())
@@ -223,7 +223,7 @@ def test_reports_a_closed_port_after_its_last_frame() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
             wires[2].send(frame(mac(1), mac(2), b"unread by 1"))
-            # Once it is there, closing makes the switch's next read fail before it succeeds.
+            # With the frame unread, closing makes the switch's next read fail before one succeeds.
             while not (await switch.stats())[Port(PortKind.NODE, 1)].frames_out:
                 pass
             wires[1].send(frame(mac(2), mac(1), b"last words"))
@@ -442,7 +442,7 @@ def packet(
 
 
 async def takes(way: socket.socket, wire: socket.socket, sent: bytes) -> None:
-    """See that what is sent by `wire` leaves by `way`."""
+    """Check that a frame sent by `wire` leaves by `way`."""
     wire.send(sent)
     assert await receive_exactly(way, 4 + len(sent)) == framed(sent)
 
@@ -488,7 +488,7 @@ def test_what_comes_for_the_cluster_goes_to_its_director() -> None:
                 sent = [packet(mac(2), CLUSTER_GATEWAY), packet(BROADCAST, CLUSTER_GATEWAY)]
                 way.send(framed(*sent))
                 while (await switch.stats())[Port(PortKind.CLUSTER, 0)].unknown < 2:
-                    pass  # nobody has said that he is the director
+                    pass  # no node has claimed to be the director
                 for node in (1, 2):
                     await direct(switch, node)
                     way.send(framed(*sent))
@@ -607,7 +607,7 @@ def test_garbage_on_the_control_socket_is_refused_and_harmless() -> None:
             # Each message has one answer, DONE (1) or COUNTED (3); CLOSED (2) may come between.
             while ours.recv(96)[0] == 2:
                 pass
-        # Of descriptors of the right type it may have kept one a port; it leaked none.
+        # The switch may have kept one descriptor of the right type per port, but leaked none.
         assert len(list(Path(f"/proc/{process.pid}/fd").iterdir())) <= 5 + 3 * 128
         assert process.poll() is None
 

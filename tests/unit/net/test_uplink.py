@@ -33,7 +33,7 @@ def run(test: Coroutine[Any, Any, None]) -> None:
 
 
 def passts() -> set[str]:
-    """The process IDs of our children but the switch: however passt is started, those are they."""
+    """The PIDs of the passt processes, however started: all our children but the switch."""
     with open(f"/proc/self/task/{os.getpid()}/children", encoding="ascii") as file:  # noqa: PTH123
         return {pid for pid in file.read().split() if not comm(pid).startswith("switch")}
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's address: what the kernel says of sockets, and what its balancer is told."""
+"""The cluster's address: the kernel's list of sockets, and the orders to its balancer."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_who_has_more_to_do_gets_less() -> None:
     loads = {1: Load(0.0, 1, 1.0, 100, 100), 2: Load(4.0, 1, 1.0, 100, 100)}
     living = frozenset({1, 2, 3})
     assert choose_dests({1, 2, 3}, living, loads, {}) == {1: WEIGHT, 2: WEIGHT // 4, 3: WEIGHT}
-    # A small change is none.
+    # A small change is ignored.
     assert choose_dests({1}, living, loads, {1: Dest(WEIGHT - 2)}) == {1: WEIGHT - 2}
 
 

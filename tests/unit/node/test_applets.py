@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the applets answer, for people, for scripts and for libraries."""
+"""The applets' answers, for people, for scripts and for libraries."""
 
 from __future__ import annotations
 

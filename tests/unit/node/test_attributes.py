@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Limits and scheduling: who may change those of whom, and what another node may ask."""
+"""Limits and scheduling: the permission checks, and the requests that another node may make."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ROOT, ALICE, BOB = 0, 1001, 1002
 
 
 def person(*uids: int, gid: int = 100) -> Caller:
-    """Somebody with these real, effective and saved users."""
+    """Return credentials with these real, effective and saved users."""
     real, effective, saved = uids if len(uids) == 3 else uids * 3
     return Caller(40000, (real, effective, saved), (gid, gid, gid), ())
 

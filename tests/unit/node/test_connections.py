@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is known of a process's sockets, and how its packets are named."""
+"""The description of a process's sockets, and how its packets are named."""
 
 from __future__ import annotations
 

@@ -114,7 +114,7 @@ def test_a_write_is_a_move() -> None:
 def test_a_write_that_begins_again_moves_once() -> None:
     async def check(moves: Moves, control: Control) -> None:
         write = request(Op.WRITE, writing(b"3"))
-        # While the move goes on; when it has failed; and then it is another one.
+        # The write restarts during the move and after its failure; a later write is a new move.
         for _ in range(2):
             task = asyncio.create_task(ask(control, write, PLACE))
             await asyncio.sleep(0)
@@ -135,7 +135,7 @@ def test_a_write_that_begins_again_moves_once() -> None:
 
 
 def test_success_is_not_remembered() -> None:
-    """Who comes back may want to go there once more."""
+    """A process that comes back may want to go to the same node once more."""
 
     async def check(moves: Moves, control: Control) -> None:
         write = request(Op.WRITE, writing(b"3"))
@@ -178,7 +178,7 @@ def test_cantmove_says_what_keeps_it() -> None:
         text = b"it is pinned\nit is in a chroot: /x\n"
         body = struct.pack("=QQII", 0, 0, 3, 0)
         assert await ask(control, request(Op.READ, body, place), place) == text[:3]
-        # Who has read the beginning reads the end of the same.
+        # A reader that has read the beginning gets the end of the same text.
         moves.obstacles = []
         body = struct.pack("=QQII", 0, 3, 4096, 0)
         assert await ask(control, request(Op.READ, body, place), place) == text[3:]

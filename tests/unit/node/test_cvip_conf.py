@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""/etc/cvip.conf: what is right in it counts, whatever else is there."""
+"""/etc/cvip.conf: the valid entries count, whatever else is in the file."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Descriptors of a process: which can be looked at without waiting, and what they are."""
+"""Descriptors of a process: which can be looked at without waiting, and their kinds."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is shown of a node's /dev, and the numbers that the kernel knows it by."""
+"""The visible entries of a node's /dev, and the numbers by which the kernel knows them."""
 
 from __future__ import annotations
 

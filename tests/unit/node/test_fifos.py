@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where the pipes of FIFOs are: what all nodes agree on, and what one knows of its own."""
+"""Where the pipes of FIFOs are: the replicated state, and a node's record of its own pipes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def do(
     fifos: Objects, view: View, operation: str, node: int, boot: str, name: str = NAME,
     table: Table = Table.FIFO,
 ) -> Objects:  # fmt: skip
-    """Return what one operation makes of them."""
+    """Return the objects after one operation."""
     words = {"do": operation, "table": table, "name": name, "node": node, "boot": boot}
     return fifos.apply(words, view)
 
@@ -100,7 +100,7 @@ def test_names_are_file_handles() -> None:
 
 
 class OneCluster:
-    """The cluster's state, and what is proposed."""
+    """The cluster's state, and the proposed operations."""
 
     node, boot = 1, "a"
 
@@ -110,7 +110,7 @@ class OneCluster:
         self.proposed: list[str] = []
 
     def propose(self, part: str, operation: str, **fields: object) -> int:
-        """Do it at once."""
+        """Apply the operation at once."""
         self.proposed.append(operation)
         words = {"on": part, "do": operation, **fields}
         self.known = MACHINE.apply(self.known, 0, words)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What many nodes write, made fit to read."""
+"""The output of many nodes, made fit to read."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who knows the latest of what a dead node had."""
+"""Finding the latest snapshots of a dead node's objects."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DEAD = Home(3, "dead")
 
 
 class Nodes:
-    """Two that live, and ask each other."""
+    """Two surviving nodes that ask each other."""
 
     def __init__(self, folder: Path) -> None:
         self._handlers: dict[int, dict[str, Callable[[object], Awaitable[Message]]]] = {}
@@ -60,7 +60,7 @@ class Nodes:
         (self.folders[node] / f"4-{number:016x}").write_bytes(data)
 
     def gather(self) -> list[tuple[int, bytes]]:
-        """Return what node 1 finds."""
+        """Return the snapshots that node 1 finds."""
         found = asyncio.run(self.heirs[1].gather(DEAD))
         return [(one.object, one.data[24:]) for one in found]
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What becomes of a process that CRIU has held, and waiting for it."""
+"""The fate of a process that CRIU has held, and waiting for that process."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Of who is held its parent does not hear."""
+"""The parent of a held process hears nothing of that process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NOTHING_S = 0.2
 
 
 async def kill_held(pid: int, number: int, process: subprocess.Popen[str]) -> None:
-    """Send a held process a signal: nobody is told of what comes of it."""
+    """Send a held process a signal, whose effect is not reported."""
     async with holding([pid]):
         assert state_of(pid) == "t"
         os.kill(pid, number)

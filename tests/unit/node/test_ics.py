@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Internode communication: calls do what they should, and what is wrong harms nothing."""
+"""Internode communication: calls work, and wrong messages harm nothing."""
 
 from __future__ import annotations
 
@@ -210,7 +210,7 @@ def test_the_death_of_a_node_ends_calls_to_it() -> None:
             with pytest.raises(NodeLost, match="node2 is not up"):
                 await several.ics[1].ask(2, "ping", within_s=WITHIN_S)
             await hanging.cancelled.wait()
-            # The other way: who has left the view is no longer heard.
+            # The other way: a node that has left the view is no longer heard.
             hanging.begun.clear()
             several.ics[3].serve("hang", hanging)
             asking = asyncio.create_task(several.ics[2].ask(3, "hang", within_s=WITHIN_S))
@@ -481,7 +481,7 @@ def test_garbage_harms_nobody(pieces: list[bytes], greeted: bool, cut: int) -> N
 
 
 class Impostor:
-    """A daemon that says what it likes to those who connect."""
+    """A daemon that sends arbitrary lines to its clients."""
 
     def __init__(self, several: Several, node: int) -> None:
         self._several = several

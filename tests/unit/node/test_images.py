@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Images of CRIU's: what is not changed stays as it is, and what is none is refused."""
+"""CRIU's images: unchanged fields are preserved, and invalid images are refused."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""inittab.ssi: what is a line, and what is none."""
+"""inittab.ssi: valid and invalid lines."""
 
 from __future__ import annotations
 

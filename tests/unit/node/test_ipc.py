@@ -32,7 +32,7 @@ KEY = key_name(Kind.QUEUE, -1)
 
 
 def view_of(*homes: Home) -> View:
-    """Return a view in which these live."""
+    """Return a view in which these nodes live."""
     view = View()
     for home in homes:
         words = {"node": home.node, "boot": home.boot, "time": 1.0, "cause": "a test"}
@@ -45,7 +45,7 @@ def do(
     ipc: Objects, view: View, operation: str, home: Home, table: Table = Table.KEY, name: str = KEY,
     **fields: object,
 ) -> Objects:  # fmt: skip
-    """Apply an operation, as it is after a way through a message."""
+    """Apply an operation after a round trip through a message."""
     message: Message = {
         "do": operation,
         "table": table,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which program runs where, after which death, and what is read and kept of it."""
+"""Which program runs where after which death, and how registrations are read and kept."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ S = SlotState
 
 
 class Members:
-    """The state of some nodes, and an init node that does what the plan says."""
+    """The state of some nodes, and an init node that follows the plan."""
 
     def __init__(self, *nodes: int) -> None:
         self.state = State()
@@ -76,7 +76,7 @@ class Members:
                 self.apply("keepalive", step.operation, **step.fields)
 
     def start(self) -> None:
-        """All that is placed runs, as a process whose number is that of the run."""
+        """Start each placed program, as a process whose PID is the run's number."""
         self.decide()
         for slot in self.keepalive.slots:
             if slot.boot and not slot.pid:
@@ -126,7 +126,7 @@ def test_a_living_holder_keeps_its_program_whoever_asks() -> None:
     boot = members.state.view.boot_of(2)
     members.apply("keepalive", "place", slot=1, run=1, node=2, boot=boot, follow=False)
     assert members.nodes() == [1]
-    # What comes late of a former run, or speaks for a former life, changes nothing.
+    # A late report of a former run, or from a former life, changes nothing.
     members.end(1)
     members.start()
     members.apply("keepalive", "ended", run=1, status=0, left=False, time=1.0)
@@ -189,7 +189,7 @@ def test_who_ends_too_soon_waits() -> None:
     members.now += 10
     members.decide()
     assert members.nodes() == [1]
-    # One that could not even be started, too.
+    # The same holds for a program that could not even be started.
     members.end(1, status=127, after=100)
     assert members.slot(1).wait_until == members.now + 10
 
@@ -227,7 +227,7 @@ def test_where_it_runs(fields: dict[str, Any], first: int, second: int, back: in
     assert members.nodes() == [second]
     members.rise(first)
     members.decide()
-    assert members.nodes() == [second]  # what runs stays
+    assert members.nodes() == [second]  # a running program stays
     members.end(1)
     members.start()
     assert members.nodes() == [back]
@@ -278,7 +278,7 @@ def test_a_group_runs_on_one_node_and_ends_with_its_critical_member() -> None:
     members.end(3)
     assert members.states() == [S.OK, S.SHUTDOWN, S.DEAD, S.SHUTDOWN]
     members.decide()
-    assert members.nodes() == [1, 2, 0, 2]  # it waits until all have ended
+    assert members.nodes() == [1, 2, 0, 2]  # the slot waits until all runs have ended
     members.end(2, status=143)
     members.end(4, status=143)
     members.start()

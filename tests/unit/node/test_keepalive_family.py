@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The mark by which keepalive knows what a program has started."""
+"""The mark by which keepalive knows the processes that a program has started."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import sys
 
 from ssi.node.keepalive.family import is_pinned, make_limits, mark_process
 
-# A child of a child with an environment of its own, which says what its parent has for a limit.
+# A grandchild with an environment of its own, which prints its parent's limit.
 CHILD = "import os, resource, sys; print(resource.getrlimit(resource.RLIMIT_RTTIME)[0])"
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The launcher: what it starts, what it keeps, and what does not harm it."""
+"""The launcher: starting programs, keeping state, and surviving wrong input."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def can_connect(path: Path) -> bool:
-    """Tell whether somebody listens there; that the file exists is not enough."""
+    """Tell whether a server listens on the socket; that the file exists is not enough."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         return connection.connect_ex(os.fspath(path)) == 0
 
@@ -52,7 +52,7 @@ def path(program: Path, tmp_path: Path) -> Iterator[Path]:
     if not shutil.which("unshare"):
         pytest.skip("no unshare: apt-get install util-linux")
     path = tmp_path / "socket"
-    # As its user, it is root in a namespace with users of its own.
+    # For a normal user, the launcher runs as root in a user namespace.
     own = [] if is_root() else ["--user", "--map-root-user", "--map-auto"]
     words = ["unshare", *own, "--mount", "--kill-child", "--", os.fspath(program)]
     process = subprocess.Popen([*words, "1", "/proc/self/ns/mnt", os.fspath(path)])
@@ -90,7 +90,7 @@ def play(path: Path, scene: Callable[[Launcher], Awaitable[None]]) -> None:
 
 
 async def run_shell(launcher: Launcher, script: str, **wishes: object) -> tuple[str, int]:
-    """Run a script; return what it printed, and its wait status."""
+    """Run a script; return its output and its wait status."""
     read_end, write_end = os.pipe()
     key = f"shell-{time.monotonic_ns()}"
     program = Program(["sh", "-c", script], ENVIRONMENT, **wishes)  # type: ignore[arg-type]
@@ -160,7 +160,7 @@ def test_the_next_daemon_hears_of_everything(path: Path) -> None:
         assert await launcher.wait("ends") == 1 << 8
         pid = launcher.pid_of("runs")
         assert pid
-        # It is not started a second time.
+        # The program is not started a second time.
         assert await launcher.start("runs", Program(["false"], ENVIRONMENT), [0, 1, 2]) == pid
         os.kill(pid, signal.SIGTERM)
         assert await launcher.wait("runs") == signal.SIGTERM
@@ -187,7 +187,7 @@ def test_nonsense_ends_the_connection_and_nothing_else(path: Path) -> None:
 
 
 def test_the_filter_tells_local_from_foreign(path: Path) -> None:
-    """Nobody listens here: what is held would wait for ever, what is local does not."""
+    """There is no listener here: a held call would wait for ever, a local call returns."""
     last = (2 << 15) - 1
 
     async def scene(launcher: Launcher) -> None:
@@ -327,7 +327,7 @@ def test_the_last_word_of_a_daemon_is_heard_though_it_has_not_listened(
             pid = await launcher.start("stand-in", Program([], {}), [listener.fileno()])
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as daemon:
             daemon.connect(os.fspath(place))
-            select.select([daemon], [], [])  # it has said something, which nobody reads
+            select.select([daemon], [], [])  # the launcher has sent a packet, which stays unread
             os.kill(pid, signal.SIGSTOP)
             daemon.send(END)
         os.kill(pid, signal.SIGCONT)

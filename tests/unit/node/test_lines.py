@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Lines over a socket, with TLS and without: all come, in order, whoever reads slowly."""
+"""Lines over a socket, with TLS and without: all arrive in order, even at a slow reader."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_all_come_in_order_both_ways(by_tls: bool) -> None:  # noqa: FBT001 - a 
                     await end.drain()
 
             async with asyncio.TaskGroup() as group:
-                # Each hears a greeting first, as daemons do.
+                # Each end hears a greeting first, as daemons do.
                 for number, end in enumerate(ends):
                     ends[1 - number].post(b"hello\n")
                     assert await end.receive() == b"hello\n"

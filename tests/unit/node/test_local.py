@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The local socket: who asks gets his answer, and whatever he sends does no harm."""
+"""The local socket: each caller gets its answer, and no input does harm."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from support.local import Serving, read_answer, read_frame, serving
 
 
 async def tell(request: Request, output: Output) -> int:
-    """Write what the request is."""
+    """Describe the request."""
     await output.write(f"{request.argv} {request.environment} {request.cwd} {request.umask:o}\n")
     await output.error(f"{request.pid} {request.uid} {request.gid} {request.groups}\n")
     return 3
 
 
 async def echo(request: Request, output: Output) -> int:
-    """Write what is given, until its end or a signal."""
+    """Echo the input, until its end or a signal."""
     while given := await request.receive():
         if isinstance(given, Signal):
             return 128 + given.number
@@ -47,7 +47,7 @@ async def fail(_request: Request, _output: Output) -> int:
 
 
 async def stumble(_request: Request, _output: Output) -> int:
-    """Fail as nobody expects."""
+    """Fail unexpectedly."""
     raise ValueError("a bug")
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node's log on its way: to its file, to the host, to the root; and what is left out."""
+"""A node's log on its way: to its file, to the host, to the root; and the omitted lines."""
 
 from __future__ import annotations
 

@@ -20,9 +20,9 @@ LOW = 7
         ({42: 40, 41: 40, 40: 39}, 40, [40, 41, 42]),
         # A parent is before its children, whatever their numbers are.
         ({40: 50, 45: 60, 50: LOW, 60: 50}, 50, [50, 40, 60, 45]),
-        # The leader is first even if another one has started it.
+        # The leader is first even if another member has started it.
         ({40: LOW, 41: 40, 42: 41}, 41, [41, 40, 42]),
-        # It may have ended.
+        # The leader may have ended.
         ({42: LOW, 41: 42}, 40, [42, 41]),
         # Parents and PIDs of several nodes are of several moments.
         ({40: 41, 41: 40}, 40, [40, 41]),

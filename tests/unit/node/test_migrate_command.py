@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""migrate: what it asks for, and what it says of who stays."""
+"""migrate: its requests, and its messages about processes that stay."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ MEMBERS = {
 
 
 class Nodes:
-    """Stands for all that moves processes."""
+    """A stub for the components that move processes."""
 
     def __init__(self) -> None:
         self.moved: list[tuple[int, int]] = []
         self.whole: list[bool] = []
 
     async def move(self, pid: int, target: int, _caller: object, *, whole: bool) -> None:
-        """Move a process, unless it is one of those."""
+        """Move a process, unless its PID is KEPT, EMPTY or GONE."""
         if pid in (KEPT, EMPTY):
             raise CannotMove(f"{pid}: it is kept", number=errno.EBUSY)
         if pid == GONE:
@@ -40,11 +40,11 @@ class Nodes:
         self.whole.append(whole)
 
     async def ask(self, pid: int, _caller: object) -> list[str]:
-        """Return what keeps it."""
+        """Return the obstacles of a process."""
         return ["it is kept", "twice"] if pid == KEPT else []
 
     async def find(self, kind: Kind, number: int) -> Sequence[int]:
-        """Return who is in a group or session."""
+        """Return the processes of a group or session."""
         return MEMBERS.get((kind, number), ())
 
 
@@ -69,7 +69,7 @@ def test_processes(running: Serving, nodes: Nodes) -> None:
 
 
 def test_a_group(running: Serving, nodes: Nodes) -> None:
-    # But for who asks, and who has just ended.
+    # migrate skips the caller, and a process that has just ended.
     said = running.ask("migrate", "-g", "2", str(GROUP))
     assert said == (1, "", f"migrate: {KEPT}: it is kept\n")
     assert nodes.moved == [(GROUP, 2), (40001, 2)]

@@ -59,7 +59,7 @@ def test_files_are_found_by_another_name_or_their_handle(tmp_path: Path, images:
         )  # fmt: skip
         fds = {first.fileno(): 1, second.fileno(): 2, third.fileno(): 3}
         write(images / "fdinfo-2.img", *({1: one, 3: 1, 4: fd} for fd, one in fds.items()))
-        # One that has become the plugin's, and one that is none of the root's open files.
+        # One file has become the plugin's, and another is none of the root's open files.
         write(
             images / "remap-fpath.img", {1: 1, 2: 4, 3: 0}, {1: 2, 2: 0, 3: 1}, {1: 5, 2: 0, 3: 1},
             {1: 3, 2: 0, 3: 2},

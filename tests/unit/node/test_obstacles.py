@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keeps a process from moving, looked for in real processes."""
+"""Obstacles to a move, looked for in real processes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _root_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def usual() -> Usual:
-    """What this process has."""
+    """Return the namespaces and the count of filters of this process."""
     status = Path("/proc/self/status").read_text()
     filters = re.search(r"^Seccomp_filters:\s*(\d+)", status, re.MULTILINE)
     namespaces = {name: {Path(f"/proc/self/ns/{name}").stat().st_ino} for name in NAMESPACES}
@@ -42,11 +42,11 @@ def usual() -> Usual:
 
 @contextlib.contextmanager
 def running(code: str) -> Iterator[subprocess.Popen[str]]:
-    """A process that has done what `code` says, and waits."""
+    """A process that has run `code`, and waits."""
     with subprocess.Popen(
         [sys.executable, "-c", HEAD + code + TAIL], cwd="/", text=True,
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
-        # Not in a group whose parents are all elsewhere: such a one is not stopped for a terminal.
+        # Avoid an orphaned process group, which a terminal's signals do not stop.
         process_group=0,
     ) as process:  # fmt: skip
         try:
@@ -100,7 +100,7 @@ def test_what_comes_along_is_no_obstacle() -> None:
     ],
 )  # fmt: skip
 def test_an_obstacle_has_a_name(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    # On the root of a node procfs's files are not.
+    # The files of procfs are not on a node's root.
     monkeypatch.setattr(
         descriptors, "SYSROOT", Path("/nowhere" if "/proc/self" in code else "/")
     )  # fmt: skip
@@ -193,7 +193,7 @@ def test_a_table_that_a_child_has_as_well(
 
 
 def check_shared(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """See that a process cannot move for what its child has as well, until that has ended."""
+    """Check that an object shared with a child keeps a process from moving until the child ends."""
     with running(code) as process:
         child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
         monkeypatch.setattr(sharing, "origin_of", lambda pid: int(pid == child))
@@ -201,7 +201,7 @@ def check_shared(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None
         assert list_obstacles(process.pid, usual()) == (
             [words.format(child=child)] if words else []
         )
-        # A table cannot have become another's since.
+        # A table cannot have become shared since the first check.
         is_object = words and "its " not in words
         with pytest.raises(CannotMove) if is_object else contextlib.nullcontext():
             sharing.check_held(process.pid)
@@ -226,7 +226,7 @@ def test_who_stopped_a_process() -> None:
                 ["it was stopped by SIGTTIN: it waits for its turn at the terminal"]
                 if number == signal.SIGTTIN else []
             )  # fmt: skip
-            # It is stopped as it was, as soon as it has a processor.
+            # The process is stopped again as soon as it has a processor.
             wait_until(lambda: state_of(process.pid) == "T", "it is stopped")
             os.kill(process.pid, signal.SIGCONT)
 

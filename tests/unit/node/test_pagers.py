@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which processes do not wait for their memory, and what follows them."""
+"""Which processes do not wait for their memory, and which pages follow them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def entry(**fields: int) -> bytes:
 
 
 def write(image: Path, *entries: bytes) -> None:
-    """Write an image of them."""
+    """Write an image with these entries."""
     image.write_bytes(COMMON_MAGIC.to_bytes(4, "little") + bytes(4) + b"".join(entries))
 
 

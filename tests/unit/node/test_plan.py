@@ -72,7 +72,7 @@ class Members:
 
 
 def up(*nodes: int) -> Members:
-    """Members that are through with what comes first."""
+    """Members that have finished the boot entries."""
     members = Members(*nodes)
     members.finish(1, "si")
     for node in nodes:
@@ -88,7 +88,7 @@ def test_all_wait_for_what_runs_once_in_the_cluster() -> None:
     members.finish(1, "si")
     assert (members.ids(1), members.ids(2)) == (["na"], ["na"])
     members.finish(2, "na")
-    # Node 2 waits for what the init node has still to do, which waits for its own first.
+    # Node 2 waits for the init node's pending entry, which waits for that node's own first entry.
     assert (members.ids(1), members.ids(2)) == (["na"], [])
     members.finish(1, "na")
     assert (members.ids(1), members.ids(2)) == (["bw"], [])

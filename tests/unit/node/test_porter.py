@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the daemon and its porter say to each other."""
+"""The messages between the daemon and its porter."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The clusterwide /proc: the wire to the kernel, places, rows, sums, and what a node tells."""
+"""The clusterwide /proc: the wire to the kernel, places, rows, sums, and a node's reports."""
 
 from __future__ import annotations
 
@@ -251,7 +251,7 @@ def test_nonsense_is_not_added(merge: Callable[[Sequence[str], str], str], text:
         merge([text], text)
 
 
-# -- what a node tells ---------------------------------------------------------------------------
+# -- a node's reports ----------------------------------------------------------------------------
 
 
 class Told(Sender):

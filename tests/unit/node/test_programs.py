@@ -32,7 +32,7 @@ PATIENCE_MS = 1500
 
 
 async def tell(request: Request, output: Output) -> int:
-    """Write what the request is."""
+    """Describe the request."""
     await output.write(f"{request.argv} {request.cwd} {request.umask:o} {request.pid}\n")
     await output.write(repr(request.environment.get("SSI_TEST")))
     await output.error("on the other stream\n")
@@ -40,7 +40,7 @@ async def tell(request: Request, output: Output) -> int:
 
 
 async def onall(request: Request, output: Output) -> int:
-    """Write what is given; say which signal came."""
+    """Echo the input; say which signal came."""
     while given := await request.receive():
         if isinstance(given, Signal):
             await output.error(f"signal {given.number}\n")
@@ -216,7 +216,7 @@ def test_a_signal_is_relayed_while_nobody_reads_the_output(
     ) as process:
         assert process.stdout
         process.stdout.read(1)
-        time.sleep(0.2)  # until all on the way is full, which nothing tells
+        time.sleep(0.2)  # until all buffers are full, which no event reports
         process.send_signal(signal.SIGINT)
         running.wait(asyncio.wait_for(ended.wait(), 10))
         process.stdout.read()
@@ -369,7 +369,7 @@ def test_library_refuses_what_is_wrong(library: ctypes.CDLL) -> None:
     cases: list[tuple[Callable[[], object], int]] = [
         (lambda: library.clusternode_avail(0), errno.EINVAL),
         (lambda: library.ssi_migrate(0), errno.EINVAL),
-        # Nobody has told this machine's /proc of nodes.
+        # This machine's /proc knows nothing of nodes.
         (lambda: library.migrate(2), errno.ENOSYS),
         (lambda: library.clusternode_avail(128), errno.EINVAL),
         (lambda: library.clusternode_info(1, 0, ctypes.byref(info)), errno.EINVAL),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where POSIX message queues are: what all nodes agree on."""
+"""Where POSIX message queues are: the replicated state."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def do(
     queues: Objects, view: View, operation: str, node: int, boot: str, name: str = NAME,
     table: Table = Table.QUEUE,
 ) -> Objects:  # fmt: skip
-    """Return what one operation makes of them."""
+    """Return the objects after one operation."""
     words = {"do": operation, "table": table, "name": name, "node": node, "boot": boot}
     return queues.apply(words, view)
 
@@ -64,7 +64,7 @@ def test_refuses_names(name: str) -> None:
 
 
 def take(queues: Objects, view: View, heir: Home, dead: Home, *names: str) -> Objects:
-    """Return them when `heir` has made those of these names anew."""
+    """Return the objects after `heir` has recreated the queues of these names."""
     made = {Table.KEY: [], Table.MOVED: [], Table.QUEUE: list(names)}
     words = {"do": "take", **dataclasses.asdict(heir), "dead": [dataclasses.asdict(dead)]}
     return queues.apply({**words, "made": made}, view)
@@ -79,7 +79,7 @@ def test_heirs_take_what_others_have_had_open() -> None:
     assert take(queues, BOTH, one, two, NAME) == queues
     later = view_of(n1="a", n2="another life")
     assert queues.list_dead(later) == [two]
-    # Until then nobody has its names.
+    # Until then no node can claim the dead node's names.
     assert do(queues, later, "claim", 1, "a") == queues
     assert queues.follow(two, later) == two
     assert take(queues, later, one, two, NAME) == queues

@@ -31,7 +31,7 @@ def test_each_reader_finds_one_moment() -> None:
         readings = Readings()
         assert await readings.read(reading(1, 0, 99), find) == b"x" * 98 + b"\n"
         assert await readings.read(reading(2, 0, 50), find) == b"x" * 50
-        # Some look for the end twice.
+        # Some programs look for the end twice.
         assert await readings.read(reading(1, 99, 99), find) == b""
         assert await readings.read(reading(1, 99, 99), find) == b""
         assert await readings.read(reading(2, 50, 50), find) == b"x" * 49 + b"\n"

@@ -58,5 +58,5 @@ def test_sums(amounts: list[int]) -> None:
         registers = apply(registers, "add", name="n", amount=amount)
         total += amount
         if abs(total) >= 10**19:
-            return  # no number any more, and so it stays as it is
+            return  # the value is no number any more, and so stays unchanged
     assert registers.values["n"] == str(total)

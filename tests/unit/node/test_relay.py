@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What goes along with a socket whose other end stays."""
+"""The state that moves with a socket whose other end stays."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ MACHINE: Machine[Record] = Machine(tuple[Natural, ...], (), _apply)
 
 @dataclasses.dataclass
 class Node:
-    """A node that runs; its daemon may be away, what that saved is not."""
+    """A running node; its daemon may be down, but the daemon's saved state remains."""
 
     replica: Replica[Record] | None = None
     voter: bool = False
@@ -75,7 +75,7 @@ class Cluster(RuleBasedStateMachine):
             ))  # fmt: skip
 
     def keep(self, n: int) -> None:
-        """What follows each call: save, and repeat what a loss of the state has swallowed."""
+        """After each call: save, and repeat the operations that were lost with the state."""
         node = self.nodes[n]
         assert node.replica
         known, knew = node.replica.known, node.knew
@@ -114,7 +114,7 @@ class Cluster(RuleBasedStateMachine):
         first = not any(node.voter for node in self.nodes.values())
         others = sorted(n for n, node in self.nodes.items() if not node.voter)
         if not first:
-            # A node takes its vote when it knows: it may soon be all that is left.
+            # A node takes its vote once it knows the state: it may soon be the only node left.
             others = [n for n in others if (r := self.nodes[n].replica) and r.known]
         else:
             others = [n for n in others if self.nodes[n].runs == 1 and self.nodes[n].replica]
@@ -131,7 +131,7 @@ class Cluster(RuleBasedStateMachine):
         for n in lost:
             del self.nodes[n]
         if voted and not any(node.voter for node in self.nodes.values()):
-            self.nodes.clear()  # it is lost with those who had it; the rest is not tried here
+            self.nodes.clear()  # the state is lost with the voters; the rest is not tried here
             self.acknowledged.clear()
         self.change(left=frozenset(lost), lost=True)
 
@@ -189,7 +189,7 @@ class Cluster(RuleBasedStateMachine):
             self.deliver_from(senders[0])
 
     def acknowledge(self) -> None:
-        """Whose operations all living nodes have seen, may tell its client."""
+        """Let a node acknowledge its operations once all living nodes have seen them."""
         for n, replica in self.group.items():
             node = self.nodes[n]
             if replica.known is None or any(
@@ -204,7 +204,7 @@ class Cluster(RuleBasedStateMachine):
     @precondition(lambda self: any(node.voter for node in self.nodes.values()))
     @rule()
     def settle(self) -> None:
-        """When all daemons run and nothing happens any more, all know, and all is acknowledged."""
+        """At rest, with all daemons up, each knows the state and has acknowledged everything."""
         for n in sorted(set(self.nodes) - set(self.group)):
             self.start_daemon(n)
         for _ in range(3):
@@ -226,7 +226,7 @@ class Cluster(RuleBasedStateMachine):
                 done = replica.known.state
                 assert len(set(done)) == len(done)
                 assert set(self.acknowledged) <= set(done)
-                # Not even what was not acknowledged yet, while a node lives that has saved it.
+                # Not even an unacknowledged operation is lost while a node lives that has saved it.
                 for node in self.nodes.values():
                     assert node.saved is None or set(node.saved.state) <= set(done)
 
@@ -252,7 +252,7 @@ def test_the_one_that_came_furthest_begins(last: int) -> None:
     cluster.kill({last})
     cluster.start_daemon(first)
     cluster.deliver_all()
-    # The other is in the ring, and may know more.
+    # The other node is in the ring, and may know more.
     assert not cluster.group[first].known
     cluster.start_daemon(last)
     cluster.deliver_all()

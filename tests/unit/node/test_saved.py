@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files of processes that were saved: only what was signed, and is whole, is believed."""
+"""Files of saved processes: only a signed and complete file is trusted."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def write(folder: Path, key: bytes = KEY) -> bytes:
 
 
 def read(data: bytes, folder: Path, piece: int = 700) -> Saved:
-    """Return what a file says, and have its images in a folder."""
+    """Return a file's description, and unpack its images into a folder."""
     pieces = [data[at : at + piece] for at in range(0, len(data), piece)]
 
     async def give() -> bytes:

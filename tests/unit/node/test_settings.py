@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the kernel command line tells a node."""
+"""A node's settings from the kernel command line."""
 
 from __future__ import annotations
 

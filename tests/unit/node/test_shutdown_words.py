@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What `shutdown` understands, and what it tells everybody when."""
+"""The arguments of `shutdown`, and the texts and times of its warnings."""
 
 from __future__ import annotations
 

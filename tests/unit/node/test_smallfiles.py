@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the next daemon is to know: the last line that was kept, whatever was there before."""
+"""State for the next daemon: the last line that was kept, whatever was there before."""
 
 from __future__ import annotations
 

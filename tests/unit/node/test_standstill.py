@@ -13,7 +13,7 @@ WITHIN_S = 0.2
 
 
 def stand_still(for_s: float) -> None:
-    """Not turn the loop."""
+    """Block the event loop."""
     time.sleep(for_s)
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The heir of dead nodes makes anew what they had, and says so to all."""
+"""The heir of dead nodes recreates their objects, and tells all nodes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Pages and images come over a connection as they were sent; what is wrong is refused."""
+"""Pages and images come over a connection as they were sent; wrong data is refused."""
 
 from __future__ import annotations
 

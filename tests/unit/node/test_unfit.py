@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What CRIU would lose, or say in words of its own, is told before."""
+"""State that CRIU would lose, or refuse in words of its own, is reported beforehand."""
 
 from __future__ import annotations
 

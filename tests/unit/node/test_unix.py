@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the daemons tell each other of Unix sockets, and the kernel tells them."""
+"""Messages about Unix sockets: between the daemons, and from the kernel."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ numbers = st.integers(0, 2**31)
 
 
 def sent(message: Message) -> Message:
-    """Return it as it arrives."""
+    """Return a message as it arrives."""
     told: Message = json.loads(wire.encode(message))
     return told
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The view: what operations make of the nodes' states."""
+"""The view: how operations change the nodes' states."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is waited for."""
+"""The daemon's helpers for waiting."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def test_a_descriptor_is_closed_though_who_closes_it_is_cancelled() -> None:
         busy = loop.run_in_executor(None, go_on.wait)
         fd = os.memfd_create("file")
         closing = asyncio.create_task(close_by_thread(fd))
-        await asyncio.sleep(0)  # it waits for the only thread now
+        await asyncio.sleep(0)  # the call waits for the only thread now
         closing.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await closing
-        os.fstat(fd)  # it is open yet: the test would show nothing otherwise
+        os.fstat(fd)  # fd is still open: the test would show nothing otherwise
         go_on.set()
         await busy
         await loop.shutdown_default_executor()

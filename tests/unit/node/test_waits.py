@@ -27,7 +27,7 @@ def test_the_end_is_the_same_on_another_node(tmp_path: Path) -> None:
     assert thread == 7
     assert 50 * HOUR <= end <= 51 * HOUR
     assert other == (8, -1)
-    # The way takes a quarter of an hour.
+    # The move takes a quarter of an hour.
     waits.arrive(tmp_path, Clocks(50 * HOUR + HOUR // 4, 0, 0))
     [(_, end), other] = read(tmp_path)
     assert end - time.time_ns() == pytest.approx(HOUR * 3 // 4, abs=10**9)

@@ -42,7 +42,7 @@ def test_a_process_moves_if_that_makes_the_nodes_more_alike(
     move = choose_move([LONG], busy(here), {2: busy(there)})
     assert (move and move.node) == target
     if move:
-        # And there it stays.
+        # The process then stays on the target.
         assert choose_move([LONG], busy(there + 1), {1: busy(here - 1)}) is None
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What nodes tell each other of their loads."""
+"""The loads that nodes tell each other."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ STARTS = {
 
 
 class Library:
-    """It, with a file of its own, and something that stands for `place`."""
+    """The library, with a file of its own and a stub for `place`."""
 
     def __init__(self, folder: Path) -> None:
         self.file = folder / "staying"
@@ -41,7 +41,7 @@ class Library:
         self._environment = {"PATH": "/usr/bin:/bin", "LD_PRELOAD": f"{folder}/levelled.so"}
 
     def run(self, *argv: str) -> str:
-        """Run a program below it."""
+        """Run a program with the library loaded."""
         done = subprocess.run(argv, env=self._environment, capture_output=True, check=False)
         return (done.stdout + done.stderr).decode()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a node has to do, looked at on this machine."""
+"""A node's load, measured on this machine."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ WITHIN_S = 20
 
 @pytest.fixture
 def meter(monkeypatch: pytest.MonkeyPatch) -> Iterator[Meter]:
-    """Yield one that looks at all processes here."""
+    """Yield a meter that looks at all processes here."""
     monkeypatch.setattr(measuring, "RANGE", 2)
     meter = Meter()
     yield meter

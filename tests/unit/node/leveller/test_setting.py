@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether the leveller works, where, and for whom."""
+"""Whether the leveller works, on which nodes, and for which processes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whose processes are levelled."""
+"""Which processes are levelled."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from support.clusters import wait_until
 
 @contextmanager
 def sleeping(**environment: str) -> Iterator[int]:
-    """Run a process below one that has these words in its environment."""
+    """Run a process below a parent that has these words in its environment."""
     script = "sleep 60 & echo $!; wait"
     words = {"PATH": os.environ["PATH"], **environment}
     with subprocess.Popen(["/bin/sh", "-c", script], env=words, stdout=subprocess.PIPE) as shell:
         assert shell.stdout
         pid = int(shell.stdout.readline())
-        # While it begins its program it has neither words nor an environment.
+        # During exec a process has neither arguments nor an environment.
         place = Path(f"/proc/{pid}")
         wait_until(
             lambda: (
@@ -41,7 +41,7 @@ def sleeping(**environment: str) -> Iterator[int]:
 
 @pytest.fixture(autouse=True)
 def all_pids(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here those of the userland are not above a number."""
+    """Count all PIDs as the userland's: this machine has no range for them."""
     monkeypatch.setattr(subjects, "RANGE", 2)
 
 

@@ -6,9 +6,9 @@
     Enter  move to another node every few records, until a key is pressed
     q      quit
 
-A move is one call, ssi.api.migrate(). Of the terminal and the file nothing is said here: what a
-process has comes along. Keys are read, and records printed, on the terminal where it was started;
-and which record is next it knows only from the offset of the open file.
+A move is one call, ssi.api.migrate(). The terminal and the file need no code: a process keeps its
+descriptors. The demo reads keys and prints records on the terminal where it was started, and knows
+the next record only from the offset of the open file.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ import time
 import ssi.api
 
 MOVES_AFTER = 3
-LOCAL_MODES = 3  # of what tcgetattr returns
+LOCAL_MODES = 3  # index in the result of tcgetattr
 
 
 class Keys:
@@ -32,14 +32,17 @@ class Keys:
         self._usual = None
 
     def want(self):
-        """See to it, again and again: a shell gives the terminal its usual settings when this is
-        stopped, and after `restart` it may be another terminal."""
+        """Set the terminal's modes, before each use.
+
+        A shell restores the usual settings when the demo is stopped, and after `restart` the demo
+        may have another terminal.
+        """
         try:
             if os.tcgetpgrp(0) != os.getpgrp():
                 return  # the keys are another job's
             settings = termios.tcgetattr(0)
         except OSError:
-            return  # it is no terminal: then there are no keys
+            return  # without a terminal there are no keys
         if settings[LOCAL_MODES] & termios.ICANON:
             self._usual = termios.tcgetattr(0)
             settings[LOCAL_MODES] &= ~(termios.ICANON | termios.ECHO)
@@ -65,7 +68,7 @@ def compute():
 
 
 def move_to(node):
-    """Go on there; or stay, and say why."""
+    """Move to a node; or stay, and say why."""
     try:
         ssi.api.migrate(node)
     except ssi.api.SsiError as error:
@@ -79,7 +82,7 @@ def choose_node():
 
 
 def run(file, keys):
-    """Process records until somebody quits."""
+    """Process records until the user quits."""
     wanders = False
     count = 0
     while True:
