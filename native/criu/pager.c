@@ -194,7 +194,7 @@ static void hear(size_t place)
 	const ssize_t size = read(descriptors[place], messages, sizeof(messages));
 
 	if (size < 0 && errno != EAGAIN && errno != EINTR)
-		fail("what the kernel says");
+		fail("cannot read the userfaultfd");
 	for (size_t i = 0; size > 0 && i < (size_t)size / sizeof(*messages); i++) {
 		const struct uffd_msg *one = &messages[i];
 
@@ -414,7 +414,7 @@ static int receive_descriptor(int from)
 	int fd;
 
 	if (recvmsg(from, &message, MSG_CMSG_CLOEXEC) <= 0)
-		fail("it is not restored");
+		fail("the process is not restored");
 	head = CMSG_FIRSTHDR(&message);
 	if (!head || head->cmsg_level != SOL_SOCKET || head->cmsg_type != SCM_RIGHTS)
 		fail("CRIU gives no descriptor");
@@ -431,10 +431,10 @@ static int meet_restorer(int listener)
 		continue;
 	/* The page server sends nothing unrequested: the process stays on the source. */
 	if (both[1].revents)
-		fail("it does not come");
+		fail("the process does not come");
 	criu = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
 	if (criu < 0 || recv(criu, &process, sizeof(process), MSG_WAITALL) != sizeof(process))
-		fail("it is not restored");
+		fail("the process is not restored");
 	(void)close(listener);
 	descriptors[0] = receive_descriptor(criu);
 	return criu;
@@ -445,7 +445,7 @@ static void hear_restorer(int *criu)
 	uint32_t word = 0;
 
 	if (recv(*criu, &word, sizeof(word), MSG_WAITALL) != sizeof(word) || word != RESTORED)
-		fail("it is not restored");
+		fail("the process is not restored");
 	restored = true;
 	(void)close(*criu);
 	*criu = -1;
@@ -578,7 +578,7 @@ int main(int argc, char **argv)
 	criu = meet_restorer((int)strtol(argv[1], NULL, 10));
 	main_process = (int)syscall(SYS_pidfd_open, process, 0);
 	if (main_process < 0)
-		fail("it has ended");
+		fail("the process has ended");
 	/* As fork(2), but both processes share one table of descriptors. */
 	other = (pid_t)syscall(SYS_clone, CLONE_FILES | SIGCHLD, NULL, NULL, NULL, 0);
 	if (other < 0)
@@ -591,7 +591,7 @@ int main(int argc, char **argv)
 	while (waitpid(other, &status, 0) < 0 && errno == EINTR)
 		continue;
 	if (status) {
-		(void)fprintf(stderr, "pager: process %d is killed: memory of it is lost\n", process);
+		(void)fprintf(stderr, "pager: process %d is killed: some of its memory is lost\n", process);
 		(void)close(connection);
 		end_all(main_process);
 	}

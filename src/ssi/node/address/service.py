@@ -244,7 +244,7 @@ class ClusterAddress:
         found = []
         for node, answer in zip(nodes, answers, strict=True):
             if isinstance(answer, SsiError):
-                logger.warning("node%d does not say which connections it has: %s", node, answer)
+                logger.warning("node%d does not report its connections: %s", node, answer)
             elif isinstance(answer, BaseException):
                 raise answer
             else:

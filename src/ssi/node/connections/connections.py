@@ -160,7 +160,7 @@ class Connections:
         its = sockets.list_of(pid).values()
         ports = sorted({one.port for one in its if one.listens})
         if _count_waiting(pid, ports, Protocol.TCP):
-            raise OSError(errno.EAGAIN, "some of them it has not accepted yet")
+            raise OSError(errno.EAGAIN, "the process has not accepted some of them yet")
         connections = list(self._connect(its))
         if connections or ports:
             Moving(connections, ports, pid).save(move)

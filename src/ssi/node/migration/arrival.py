@@ -134,7 +134,7 @@ class Arrival(Course):
                 await locks.wait_queued(self.takers)
             await locks.check(self.wishes.locks, {taker.pid for taker in self.takers})
         elif self.stage == Stage.REFUSED:
-            raise criu.CannotMove("it goes on where it was")
+            raise criu.CannotMove("the process stays on its node")
         else:
             raise criu.CannotMove(criu.read_errors(self.folder) if still else "CRIU does nothing")
 
@@ -176,5 +176,5 @@ class Arrival(Course):
         has = {(lock.kind, lock.inode) for lock in list_locks(self.pid)}
         lacks = [lock for lock in self.wishes.locks if (lock.kind, lock.inode) not in has]
         for lock in lacks:
-            logger.error("process %d is killed: it has lost its lock of %s", self.pid, lock.path)
+            logger.error("process %d is killed, having lost its lock of %s", self.pid, lock.path)
         return not lacks

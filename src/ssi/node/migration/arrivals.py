@@ -227,7 +227,7 @@ class Arrivals:
                     )  # fmt: skip
                 word = await call.receive()
                 if word is None:
-                    raise ProtocolError("a move without a word what it is")
+                    raise ProtocolError("a move without a description")
                 wishes = wire.load(Wishes, word)
                 if way == Way.LATER:
                     self._pagers.start(folder, wishes.pid, call.node, connection)
@@ -253,7 +253,7 @@ class Arrivals:
                 raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
-            raise criu.CannotMove(f"it cannot be restored: {error}") from error
+            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
 
     async def _find_place(self, arrival: Arrival, body: Body) -> tuple[Program, StandIn | None]:
         """Return the program that becomes the process, and the stand-in that is its parent."""

@@ -130,7 +130,10 @@ class Departures:
                 return {"error": errno.ESRCH}
             # Another object was gone: the answer must not say that the process is gone.
             logger.exception("process %d stays", pid)
-            return {"error": errno.EAGAIN, "reason": f"it could not be looked at: {error!r}"}
+            return {
+                "error": errno.EAGAIN,
+                "reason": f"the process could not be looked at: {error!r}",
+            }
         except SsiError as error:
             logger.info("process %d stays: %s", pid, error)
             number = errno.EHOSTDOWN if isinstance(error, NodeLost) else errno.EIO
@@ -142,7 +145,7 @@ class Departures:
     async def _move_alone(self, pid: int, target: int, *, whole: bool) -> None:
         """Move a process unless the process is moving already."""
         if pid in self._wanted:
-            raise CannotMove("it is being moved already", number=errno.EALREADY)
+            raise CannotMove("the process is being moved already", number=errno.EALREADY)
         self._wanted.add(pid)
         try:
             for before in [one for one in self._all.values() if one.pid == pid]:
@@ -224,9 +227,9 @@ class Departures:
             looks += 1
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
-            raise CannotMove("it may get no new privileges, and so cannot come home")
+            raise CannotMove("the process may get no new privileges, and so cannot come home")
         if departure.body is None and (lost := find_lost(departure.pid)):
-            raise CannotMove(f"it has dropped {lost}, and so could not come home")
+            raise CannotMove(f"the process has dropped {lost}, and so could not come home")
 
     @contextlib.asynccontextmanager
     async def _reach(self, departure: Departure) -> AsyncIterator[tuple[Stream, socket.socket]]:
@@ -239,7 +242,7 @@ class Departures:
             place = await stream.receive()
             if place is None:
                 await stream.answer()
-                raise CannotMove(f"node{departure.target} does not expect it")
+                raise CannotMove(f"node{departure.target} does not expect the process")
             departure.takes_place = wire.get_flag(place, "takes_place")
             try:
                 way = await landing.connect(self._places.node, departure.target, place)
@@ -254,7 +257,9 @@ class Departures:
         """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
         if waiting := await self._connections.close(departure.move, departure.pid):
-            raise CannotMove(f"it has not accepted {waiting} connections", number=errno.EAGAIN)
+            raise CannotMove(
+                f"the process has not accepted {waiting} connections", number=errno.EAGAIN
+            )
         dump.prepare = functools.partial(self._hold_connections, departure)
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
@@ -304,7 +309,7 @@ class Departures:
             if not (departure.folder / DECIDED).exists():
                 if not await self._handover.ask_target(departure, "ready"):
                     await self._handover.look_after_ghost(departure)
-                    raise CannotMove("it was not ready yet")
+                    raise CannotMove("the process was not ready yet")
                 is_held = departure.plan.kind and not departure.dump.holder.ended.is_set()
                 if not departure.body and not is_held:
                     # CRIU released the process while no ssid ran.

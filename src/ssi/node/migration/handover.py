@@ -209,7 +209,7 @@ class Handover:
         departure.follow_plan()
         if failure := await self._await_done(departure):
             await self._take_back(departure)
-            raise CannotMove(f"it could not be let go: {os.strerror(failure)}")
+            raise CannotMove(f"the process could not be let go: {os.strerror(failure)}")
         refuse_descriptors(departure.pid, departure.plan.halves)
         if body and not departure.plan.kind:
             await body.gone.wait()
@@ -261,7 +261,7 @@ class Handover:
             return
         with contextlib.suppress(NodeLost):
             if not await self._tell_keeper(departure, body.home, body.id, departure.target):
-                raise CannotMove("it has been killed, or where it was to go")
+                raise CannotMove("the process or its target node has been killed")
 
     async def _tell_all(self, departure: Departure, node: int) -> None:
         """Tell remnants and children the next node of the process."""

@@ -83,17 +83,17 @@ def find_obstacles(pid: int) -> Iterator[str]:
     for name in os.listdir(f"/proc/{pid}/fd"):
         if flocks.find_held(pid, int(name)):
             path = os.readlink(f"/proc/{pid}/fd/{name}")
-            yield f"it holds a lock of {path} together with processes of the node it came from"
+            yield f"the process holds a lock of {path} together with processes of its former node"
     held = list_locks(pid)
     sharers = find_sharers(pid, {lock.fd for lock in held})
     for lock in held:
-        what = f"it holds a lock of {lock.path}"
+        what = f"the process holds a lock of {lock.path}"
         if lock.kind not in set(Kind):
             yield f"{what}, a {lock.kind.lower()}"
         elif not is_on_root(lock.path, Path(f"/proc/{pid}/fd/{lock.fd}").stat()):
             yield what
         elif others := [o for o, fd in sharers[lock.fd] if is_same(pid, lock.fd, o, fd)]:
-            yield f"{what}, which process {others[0]} has open together with it"
+            yield f"{what}, which process {others[0]} has open as well"
 
 
 def _waits(number: int, operation: int) -> bool:

@@ -22,7 +22,7 @@ from ssi.node.process.family import list_children
 def find_losses(pid: int) -> Iterator[str]:
     """Yield the state that a saved process would lose or find changed."""
     for child in list_children(pid):
-        yield f"it has a child, process {child}, which would not be saved"
+        yield f"the process has a child, process {child}, which would not be saved"
     for fd, target in list_open(pid):
         with contextlib.suppress(FileNotFoundError):  # the descriptor has just been closed
             if what := _describe(pid, fd, target):
@@ -30,7 +30,7 @@ def find_losses(pid: int) -> Iterator[str]:
     with contextlib.suppress(FileNotFoundError):
         yield from _find_deleted(pid)
     for lock in list_locks(pid):
-        yield f"it holds a lock of {lock.path}"
+        yield f"the process holds a lock of {lock.path}"
 
 
 def _describe(pid: int, fd: int, target: str) -> str:
@@ -60,7 +60,7 @@ def _find_deleted(pid: int) -> Iterator[str]:
             target = os.readlink(path)
             in_memory = target.startswith(("/memfd:", "/dev/zero", "/SYSV"))
             if not in_memory and not Path(path).stat().st_nlink:
-                yield f"it has mapped a deleted file: {target}"
+                yield f"the process has mapped a deleted file: {target}"
 
 
 def is_terminal(pid: int, fd: int) -> bool:

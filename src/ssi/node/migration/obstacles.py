@@ -43,7 +43,7 @@ from ssi.node.root import SYSROOT, USERLAND
 from ssi.node.smallfiles import read_bytes, read_record
 from ssi.node.waiting import by_own_thread
 
-KEPT_ALIVE = "keepalive runs it here (`spawndaemon -U` registers what may move)"
+KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
 
 WITHIN_S = 5.0
 MOST = 20
@@ -133,7 +133,7 @@ class Obstacles(Inquiry):
         body = self._places.bodies.find(pid)
         pinned = []
         if to_leave and (command := BY_ONNODE if body and body.pinned else find_pin(pid)):
-            pinned.append(f"it is pinned ({command})")
+            pinned.append(f"the process is pinned ({command})")
         if to_leave and family.is_pinned(pid):
             pinned.append(KEPT_ALIVE)
         if found := await threads.find_obstacles(pid):
@@ -144,11 +144,11 @@ class Obstacles(Inquiry):
                 look = functools.partial(self._look, pid, to_leave=to_leave)
                 return _shorten(pinned + await by_own_thread(look))
         except TimeoutError:
-            raise CannotMove("it waits for the root", number=errno.EAGAIN) from None
+            raise CannotMove("the process waits for the root", number=errno.EAGAIN) from None
 
     def _look(self, pid: int, *, to_leave: bool) -> list[str]:
         if pid < RANGE or _is_kernels(pid):
-            return [f"it belongs to node{self._places.node} alone"]
+            return [f"the process belongs to node{self._places.node} alone"]
         own = {name: {_inode(f"/proc/self/ns/{name}")} for name in NAMESPACES}
         mounts = {USERLAND.stat().st_ino}
         for visitor in self._places.stand_ins.pids:
@@ -179,7 +179,7 @@ def check_right(pid: int, caller: Caller) -> None:
     target = read_caller(pid)
     real, effective, _ = caller.uids
     if effective and not {real, effective} & {target.uids[0], target.uids[2]}:
-        raise CannotMove("it is not yours", number=errno.EPERM)
+        raise CannotMove("the process is not yours", number=errno.EPERM)
 
 
 def find_lost(pid: int) -> str:
@@ -203,7 +203,7 @@ def list_obstacles(
             # The process may have closed a file meanwhile, or another inspected process has ended.
             if is_ending(pid):
                 raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
-    return ["what it has open changes all the time"]
+    return ["the open files of the process change all the time"]
 
 
 def _look(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
@@ -230,9 +230,9 @@ def _is_kernels(pid: int) -> bool:
 def _find_surroundings(pid: int, usual: Usual) -> Iterator[str]:
     for name, inodes in usual.namespaces.items():
         if _inode(f"/proc/{pid}/ns/{name}") not in inodes:
-            yield f"it is in a {NAMESPACES[name]} namespace of its own"
+            yield f"the process is in a {NAMESPACES[name]} namespace of its own"
     if (root := _root_of(pid)) != "/":
-        yield f"it is in a chroot: {root}"
+        yield f"the process is in a chroot: {root}"
 
 
 def _root_of(pid: int) -> str:
@@ -282,19 +282,19 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
     if fields["State"][0] in "ZX":
         raise ProcessLookupError(errno.ESRCH, f"process {pid} has ended")
     if tracer := int(fields["TracerPid"][0]):
-        yield f"process {tracer} traces it"
+        yield f"process {tracer} traces this process"
     elif fields["State"][0] == "T" and (name := _FOR_THE_TERMINAL.get(find_stop(pid))):
-        yield f"it was stopped by {name}: it waits for its turn at the terminal"
+        yield f"the process was stopped by {name} and waits for its turn at the terminal"
     yield from semaphores.find_obstacles(pid)
     # A kernel without our patch does not tell (image/kernel/patches/proc-tracing.patch).
     if fields.get("Tracing") != ["0"]:
         for traced in _find_traced(pid):
-            yield f"it traces process {traced}"
+            yield f"the process traces process {traced}"
     if int(fields["Seccomp"][0]) == 1 or int(fields["Seccomp_filters"][0]) > usual.filters:
-        yield "it has a seccomp filter of its own"
+        yield "the process has a seccomp filter of its own"
     with Path(f"/proc/{pid}/exe").open("rb") as program:
         if program.read(len(_ELF_32)) == _ELF_32:
-            yield "it is a 32-bit program"
+            yield "the process is a 32-bit program"
 
 
 def _find_traced(pid: int) -> Iterator[int]:
@@ -346,7 +346,7 @@ def _find_in_pairs(pid: int, ends: Mapping[int, sockets.Socket], own: set[int]) 
         if not _SENT_NONE.search(read_record(f"/proc/{pid}/fdinfo/{fd}")):
             yield f"descriptor {fd} is a Unix socket with descriptors that are not received yet"
         if _is_told_senders(pid, fd):
-            yield f"descriptor {fd} is a Unix socket that is told who sends (SO_PASSCRED)"
+            yield f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)"
 
 
 def _is_told_senders(pid: int, fd: int) -> bool:
@@ -388,11 +388,11 @@ def _find_mappings(pid: int) -> Iterator[str]:
             continue
         seen.add(path := found[2])
         if _SYSV.match(path):
-            yield "it shares System V memory"
+            yield "the process shares System V memory"
         elif not path.startswith(("/dev/zero", "/memfd:")) and not _is_mapped_from_root(
             found[1], path
         ):
-            yield f"it has mapped what is this node's own: {path}"
+            yield f"the process has mapped a file that is this node's own: {path}"
 
 
 def _is_mapped_from_root(device: str, path: str) -> bool:

@@ -130,7 +130,7 @@ class Restarts:
                 await asyncio.to_thread(_fit, restart)
                 await self._restore(restart, start)
         except ProcessLookupError as error:
-            raise CannotMove("it has ended while it was restored") from error
+            raise CannotMove("the process ended during its restore") from error
 
     # -- the PID ---------------------------------------------------------------------------------
 
@@ -252,7 +252,7 @@ def _raise_failure(pid: int, failure: int) -> None:
     reasons = {
         # For example by a group or a session whose leader has ended.
         errno.EEXIST: f"PID {pid} is in use on this node",
-        errno.EPERM: "it may get no new privileges here, which `restart` needs",
+        errno.EPERM: "the caller may get no new privileges here, which `restart` needs",
     }
     other = f"no process {pid} can be made: {os.strerror(failure)}"
     raise CannotMove(reasons.get(failure, other), number=failure)
@@ -265,9 +265,11 @@ def check_rights(saved: Saved, caller: Caller) -> None:
     user = caller.uids[1]
     if set(saved.uids) != {user}:
         whose = next((uid for uid in saved.uids if uid != user), 0)
-        raise CannotMove(f"it is a process of user {whose}, not yours", number=errno.EPERM)
+        raise CannotMove(f"the file holds a process of user {whose}, not yours", number=errno.EPERM)
     if strangers := {*saved.gids, *saved.groups} - {caller.gids[1], *caller.groups}:
-        raise CannotMove(f"it is in group {min(strangers)}, and you are not", number=errno.EPERM)
+        raise CannotMove(
+            f"the process is in group {min(strangers)}, and you are not", number=errno.EPERM
+        )
 
 
 def check_process(pid: int, caller: Caller) -> None:
@@ -279,7 +281,7 @@ def check_process(pid: int, caller: Caller) -> None:
     groups = {int(word) for name in ("Gid", "Groups") for word in fields[name]}
     theirs = {caller.gids[1], *caller.groups}
     if users != {caller.uids[1]} or not groups <= theirs or has_rights(fields):
-        raise CannotMove("it has rights that you have not", number=errno.EPERM)
+        raise CannotMove("the process has rights that you have not", number=errno.EPERM)
 
 
 def lower_limits(pid: int, parent: int) -> None:
@@ -303,7 +305,7 @@ def check_machine(saved: Saved) -> None:
     """Raise CannotMove if the saved process may use features that this processor lacks."""
     if missing := set(saved.processor) - set(read_processor()):
         words = " ".join(sorted(missing)[:5])
-        raise CannotMove(f"this processor lacks what the one of node{saved.node} had: {words}")
+        raise CannotMove(f"this processor lacks features that node{saved.node} had: {words}")
     if saved.kernel != platform.release():
         logger.info("a process of kernel %s, and this is %s", saved.kernel, platform.release())
 

@@ -64,4 +64,4 @@ def check(pages: int, promised: int = 0, *, lazy: bool = False) -> None:
     free = (available + swap // 2) * 1024 - promised * mmap.PAGESIZE
     if (wanted := needed(pages, lazy=lazy)) > free:
         mib = [each // 2**20 for each in (wanted, free)]
-        raise CannotMove(f"it takes {mib[0]} MiB there to come, and {mib[1]} MiB are free")
+        raise CannotMove(f"the process takes {mib[0]} MiB there to come, and {mib[1]} MiB are free")

@@ -125,7 +125,7 @@ def render_head(saved: Saved, key: bytes) -> bytes:
     """Return the signed header of the file; raises BadFile if the header would be too long."""
     lines = MAGIC + wire.encode(saved)
     if len(lines) > MAX_HEADER:
-        raise BadFile("it has more files and mappings than can be written down")
+        raise BadFile("the process has more files and mappings than can be written down")
     return lines + _sign(key, lines) + b"\n"
 
 
@@ -163,11 +163,15 @@ class Source:
 async def receive_head(source: Source, key: bytes) -> Saved:
     """Return the header of a file that this cluster has signed; raises BadFile."""
     if await source.take_line(len(MAGIC)) != MAGIC:
-        raise BadFile("it is no process that was saved by `checkpoint`, or by another version")
+        raise BadFile(
+            "the file is no process that was saved by `checkpoint`, or is of another version"
+        )
     line = await source.take_line(MAX_HEADER)
     signed = await source.take_line(_SIGNED + 1)
     if not hmac.compare_digest(signed, _sign(key, MAGIC + line) + b"\n"):
-        raise BadFile("it was not written by this cluster, or is not whole, or has been changed")
+        raise BadFile(
+            "the file was not written by this cluster, or is not whole, or has been changed"
+        )
     return wire.load(Saved, wire.decode(line))
 
 
@@ -179,11 +183,11 @@ async def receive_images(source: Source, saved: Saved, folder: Path) -> None:
             while left:
                 data = await source.take(min(left, PIECE))
                 if not data:
-                    raise BadFile("it is not whole: its end is missing")
+                    raise BadFile("the file is not whole: its end is missing")
                 digest.update(data)
                 file.write(data)
                 left -= len(data)
         if not hmac.compare_digest(digest.hexdigest(), image.digest):
-            raise BadFile("it has been changed since it was written")
+            raise BadFile("the file has been changed since it was written")
     if await source.take(1):
-        raise BadFile("something was added to it")
+        raise BadFile("something was added to the file")

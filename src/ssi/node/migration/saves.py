@@ -67,10 +67,10 @@ def check_owner(pid: int, caller: Caller) -> None:
     target, fields = read_caller(pid), read_status(pid)
     users, groups = {*target.uids, int(fields["Uid"][3])}, {*target.gids, int(fields["Gid"][3])}
     if caller.uids[0] not in users:
-        raise CannotMove("it is not yours", number=errno.EPERM)
+        raise CannotMove("the process is not yours", number=errno.EPERM)
     owner = Path(f"/proc/{pid}").stat().st_uid
     if users | {owner} != {caller.uids[0]} or groups != {caller.gids[0]} or has_rights(fields):
-        raise CannotMove("it has rights that you have not", number=errno.EPERM)
+        raise CannotMove("the process has rights that you have not", number=errno.EPERM)
 
 
 def has_rights(fields: dict[str, list[str]]) -> bool:
@@ -134,7 +134,7 @@ class Saves(Inquiry):
             except (OSError, ProtocolError) as error:
                 # The sending node knows best why the transfer has stopped.
                 await stream.answer()
-                raise CannotMove(f"node{node} does not send it: {error}") from error
+                raise CannotMove(f"node{node} does not send the process: {error}") from error
             about = wire.decode(read_bytes(folder / _ABOUT))
             (folder / _ABOUT).unlink()
             yield Taken(wire.load(Saved, about), folder, stream)
@@ -142,7 +142,7 @@ class Saves(Inquiry):
     async def _receive(self, stream: Stream, node: int, folder: Path) -> None:
         first = await stream.receive()
         if first is None:
-            raise ProtocolError("no word of it")
+            raise ProtocolError("no size of the process")
         room.check(wire.get_int(first, "pages", 0, 2**40))
         with landing.Landing(self._places.node, node) as place:
             await stream.send(place.describe())
@@ -150,7 +150,7 @@ class Saves(Inquiry):
         with connection:
             await transfer.alone(connection, transfer.receive_all, folder)
         if await stream.receive() is None:
-            raise ProtocolError("it has not come whole")
+            raise ProtocolError("the images are incomplete")
 
     # -- on the node of the process --------------------------------------------------------------
 
@@ -173,7 +173,7 @@ class Saves(Inquiry):
         await call.send({"pages": count_pages(pid)})
         place = await call.receive()
         if place is None:
-            raise ProtocolError("a save without a place for it")
+            raise ProtocolError("a save without a port for the images")
         dump = self._dumps.load(pid)
         try:
             with await landing.connect(self._places.node, call.node, place) as connection:

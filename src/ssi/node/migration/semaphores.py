@@ -24,9 +24,9 @@ _GET_UNDO = 21  # image/kernel/patches/sem-undo-sums.patch
 def find_obstacles(pid: int) -> Iterator[str]:
     """Yield the obstacles among the semaphores of a local process."""
     if (UNDOERS / str(pid)).exists():
-        yield "it has semaphores of another node to give back when it ends (SEM_UNDO)"
+        yield "the process has semaphores of another node to give back at exit (SEM_UNDO)"
     elif _has_list(pid) and any(map(_is_owed, _list_sets())):
-        yield "it may have semaphores to give back when it ends (SEM_UNDO)"
+        yield "the process may have semaphores to give back at exit (SEM_UNDO)"
 
 
 def _has_list(pid: int) -> bool:

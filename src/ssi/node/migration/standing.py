@@ -62,7 +62,7 @@ class Standing:
         except ProcessLookupError as error:
             raise criu.CannotMove("its ghost has been killed") from error
         if lost:
-            raise criu.CannotMove(f"it has dropped {lost}, and so cannot come home")
+            raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
         was, was_stopped = ghost.again(), is_stopped(ghost.pid)
         arrival.stood = Stood(was)
         stander = Holder(ghost.pid)
@@ -88,7 +88,7 @@ class Standing:
             elif arrival.given_up:
                 # The parent must see the process end.
                 stander.kill()
-            raise criu.CannotMove(f"it cannot come home: {error}") from error
+            raise criu.CannotMove(f"the process cannot come home: {error}") from error
         finally:
             stander.close()
 
@@ -160,7 +160,7 @@ class Standing:
             await _await_failure(arrival, stander)
             if arrival.stage == Stage.BACK:
                 await self._take_back(stand_in, stander)
-            raise criu.CannotMove(f"it cannot be restored: {error}") from error
+            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
         finally:
             stander.close()
 

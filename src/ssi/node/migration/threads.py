@@ -22,7 +22,7 @@ async def find_obstacles(pid: int) -> list[str]:
     if has_lost_first(pid):
         return [LOST_FIRST]
     if not await wait_until(lambda: not _waits_in_vfork(pid), within_s=WITHIN_S):
-        return ["it waits for a child that it has made by vfork"]
+        return ["the process waits for a child made by vfork"]
     return []
 
 

@@ -47,7 +47,7 @@ def find_obstacles(pid: int) -> Iterator[str]:
                 yield from _find_in_epoll(pid, fd, targets)
     yield from _find_in_flight(pid, targets)
     if _has_guarded_pages(pid):
-        yield "it has guarded pages (MADV_GUARD_INSTALL)"
+        yield "the process has guarded pages (MADV_GUARD_INSTALL)"
 
 
 def _read_info(pid: int, fd: int) -> str:
@@ -56,7 +56,7 @@ def _read_info(pid: int, fd: int) -> str:
 
 def _find_in_watch(pid: int, fd: int) -> Iterator[str]:
     if _has_unread(pid, fd):
-        yield f"descriptor {fd} has news of watched files that it has not read yet (inotify)"
+        yield f"descriptor {fd} has unread news of watched files (inotify)"
     for kind, handle in _WATCHED.findall(_read_info(pid, fd)):
         if _is_link(int(kind, 16), bytes.fromhex(handle)):
             yield f"descriptor {fd} watches a symbolic link (inotify)"
@@ -94,7 +94,7 @@ def _find_in_epoll(pid: int, fd: int, targets: Mapping[int, str]) -> Iterator[st
         likely = [one for one in (int(polled), *targets) if one in targets]
         if not any(_is_polled(pid, one, slot) for one in likely):
             yield (
-                f"descriptor {fd} waits for what was descriptor {polled}, which another process "
+                f"descriptor {fd} waits for former descriptor {polled}, which another process "
                 "still has open (epoll)"
             )
 
