@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What runs in a node, from the ramdisk."""
+"""The code that runs in a node, from the ramdisk."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Connections that come: none is left open when who accepts or attends it is cancelled.
+"""Incoming connections, which a cancelled accepting or serving task never leaves open.
 
-The event loop's own sock_accept() loses one that has come in the moment of the cancellation, and
-a task that is cancelled before its first step never closes what it was given.
+The event loop's own sock_accept() loses a connection that arrives at the moment of cancellation,
+and a task that is cancelled before its first step never closes its connection.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ssi.node.waiting import wait_readable
 
 
 async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
-    """Return a connection, which does not block, and whose it is; raises OSError."""
+    """Return a non-blocking connection and the peer's address; raises OSError."""
     while True:
         try:
             connection, address = listener.accept()
@@ -30,5 +30,5 @@ async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
 def attend(
     group: asyncio.TaskGroup, connection: socket.socket, attending: Coroutine[Any, Any, None]
 ) -> None:
-    """Have `attending` run in `group`, and the connection closed then."""
+    """Run `attending` in `group`, and close the connection afterwards."""
     group.create_task(attending).add_done_callback(lambda _: connection.close())

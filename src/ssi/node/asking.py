@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Asking another node until it answers or is dead: its daemon may be away for a while."""
+"""Requests repeated until a node answers or is dead: the node's ssid may be away for a while."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ AGAIN_S = 0.2
 
 
 class Asking:
-    """Questions that may be asked twice: who answers must not do twice what is asked."""
+    """Requests that may be sent twice: a handler must not carry out a request twice."""
 
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster
@@ -50,9 +50,9 @@ class Asking:
     async def ask(
         self, node: int, name: str, body: Mapping[str, object], *, within_s: float = WITHIN_S
     ) -> Message:
-        """Return the answer; raises NodeLost when `node` is dead, or the SsiError it answers with.
+        """Return the answer; raises NodeLost when `node` is dead, or the SsiError that it sends.
 
-        An answer that takes longer than `within_s` is asked for again.
+        The request is repeated when the answer takes longer than `within_s`.
         """
         while self.is_alive(node):
             try:
@@ -66,7 +66,7 @@ class Asking:
     async def ask_all(
         self, nodes: Iterable[int], name: str, body: Mapping[str, object]
     ) -> dict[int, Message]:
-        """Return the answers of nodes, without those of the dead."""
+        """Return the answers of `nodes`; leave out nodes that are dead or answer with an error."""
 
         async def ask(node: int) -> tuple[int, Message | None]:
             try:
@@ -74,7 +74,7 @@ class Asking:
             except NodeLost:
                 return node, None
             except SsiError as error:
-                # Asked again, it would answer the same.
+                # The node would give the same answer to a second request.
                 logger.warning("node%d, %s: %s", node, name, error)
                 return node, None
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""How a node comes up: ring, admission, locks, root, userland. Each phase is told to the host."""
+"""A node's boot: ring, admission, locks, root, userland. ssid reports each phase to the host."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ STARTS = Path("/run/ssid.starts")
 
 
 class Boot:
-    """Brings the node up once; a restarted daemon goes through what is done already."""
+    """Brings the node up once; a restarted ssid passes through the phases that are done already."""
 
     def __init__(
         self, settings: Settings, host: HostLine, members: Members, cluster: Cluster,
@@ -55,9 +55,9 @@ class Boot:
         self._host.say("phase", name=phase, uptime=uptime)
 
     async def run(self, open_userland: Callable[[], Awaitable[None]]) -> bool:
-        """Come up until people may log in; False, and the host is told why, if that fails.
+        """Boot until users may log in; on failure, tell the host why and return False.
 
-        `open_userland` begins what programs of the root need, before any of them runs.
+        `open_userland` starts the services that programs of the root need, before any program runs.
         """
         try:
             await self._join()
@@ -78,13 +78,13 @@ class Boot:
         if root.is_mounted():
             self._members.claim_vote()
         else:
-            # The host is the one arbiter of who may mount: see docs/decisions/quorum.md.
+            # The host alone decides which nodes may mount: see docs/decisions/quorum.md.
             await self._admitted.wait()
             dlm.start_dlm()
             await dlm.wait_ready(self._settings.node, within_s=DLM_S)
             self._tell("locks")
             await self._mount()
-        # Who votes knows the state: he may soon be all that is left of the cluster.
+        # A voter must know the state: the voter may soon be the cluster's last node.
         await coming
         self._members.claim_vote()
 

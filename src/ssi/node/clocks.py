@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The nodes' clocks agree: all go by the init node's, which goes by whatever its machine has.
+"""The nodes' clocks agree: all nodes follow the init node, which follows its machine's clock.
 
-A node asks the init node for its time, of a few answers takes the one that came quickest, and slews
-its own clock, or sets it if it is far off. Who asks cannot know better than half of the round trip.
+A node asks the init node for the time a few times and takes the quickest answer. The node slews its
+own clock, or sets a clock that is far off. The uncertainty is half of the round trip.
 """
 
 from __future__ import annotations
@@ -27,27 +27,27 @@ WITHIN_S = 2.0
 SAMPLES = 4
 
 CALM_S = 0.001
-"""A difference of less is left alone."""
+"""A smaller difference is left alone."""
 
 STEP_S = 0.25
-"""A larger one is not slewed, which takes 2000 times as long as it is."""
+"""A larger difference is not slewed: slewing takes 2000 times as long as the difference."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Sample:
-    """What one question told: how far the other clock is ahead, and what doubt is left."""
+    """The result of one request: how far the other clock is ahead, and the uncertainty."""
 
     ahead_s: float
     doubt_s: float
 
 
 def take_sample(before_s: float, theirs_s: float, after_s: float) -> Sample:
-    """Return what it tells that their clock showed `theirs_s` between two times of ours."""
+    """Return the sample for another clock that showed `theirs_s` between two local times."""
     return Sample(theirs_s - (before_s + after_s) / 2, (after_s - before_s) / 2)
 
 
 def correction(samples: list[Sample]) -> float:
-    """Return by how many seconds to correct our clock: 0 if that is in doubt, or not worth it."""
+    """Return the clock's correction in seconds: 0 if the difference is uncertain or tiny."""
     best = min(samples, key=lambda sample: sample.doubt_s)
     return best.ahead_s if abs(best.ahead_s) > max(best.doubt_s, CALM_S) else 0.0
 
@@ -57,7 +57,7 @@ class _TimeVal(ctypes.Structure):
 
 
 def correct_clock(by_s: float) -> None:
-    """Move this kernel's clock by so many seconds: slowly if it is little."""
+    """Move this kernel's clock by `by_s` seconds: slowly if the correction is small."""
     if abs(by_s) > STEP_S:
         logger.warning("the clock is set by %+.3f s", by_s)
         time.clock_settime(time.CLOCK_REALTIME, time.time() + by_s)

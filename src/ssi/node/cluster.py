@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's part in the replicated state: it joins the group, proposes, and tells of changes."""
+"""This node's part in the replicated state: ssid joins the group, proposes, reports changes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ OnChange = Callable[[State, State], None]
 
 
 def _read_saved() -> Snapshot[State] | None:
-    """Return what the daemon before this one knew, None if there was none."""
+    """Return the state that the previous ssid saved, None if there is none."""
     try:
         return Snapshot.load(MACHINE, json.loads(SAVED.read_text()))
     except FileNotFoundError:
@@ -54,7 +54,7 @@ class Cluster:
         self.node = node
         self.boot = boot
         self.changes = Changes()
-        """Told after each change of the state, and of who knows it."""
+        """Notified after each change of the state, and of the nodes that know the state."""
         self.on_change: list[OnChange] = []
         self._members = members
         self._host = host
@@ -63,14 +63,14 @@ class Cluster:
         self._told = State()
         self._knew: Snapshot[State] | None = None
         self._run = time.time_ns()
-        """Higher than any run before: operations of theirs that still come are known as old."""
+        """Higher than any earlier run: members recognise late operations of earlier runs as old."""
         self._number = 0
         self._outstanding: dict[int, Message] = {}
         self._results: dict[int, asyncio.Future[tuple[State, int]]] = {}
         self._lost: set[int] = set()
         """Nodes that have left us, and whose death is not confirmed."""
         self._dead: dict[int, tuple[str, str]] = {}
-        """Each node's last confirmed death: the name of that life, and how it ended."""
+        """Each node's last confirmed death: the boot ID, and the cause."""
         self._queue: deque[bytes] = deque()
         self._group: Group | None = None
         host.hear("died", self._hear_died)
@@ -83,7 +83,7 @@ class Cluster:
 
     @property
     def state(self) -> State:
-        """The state, one in which nothing is while it is not known."""
+        """The state; an empty state while the real state is not known."""
         return self.known or MACHINE.begin
 
     async def run(self) -> None:
@@ -125,7 +125,7 @@ class Cluster:
             self._part()
 
     def _part(self) -> None:
-        """corosync is gone. Members sees that, too, and acts."""
+        """Drop the group, as corosync is gone. Members notices the loss too, and acts."""
         if self._group:
             asyncio.get_running_loop().remove_reader(self._group.fileno())
             self._group = None
@@ -139,7 +139,7 @@ class Cluster:
 
     def _change(self, change: Change) -> None:
         self._lost |= change.lost
-        # Whoever was away may have gone on without us, or we without them.
+        # A node that was away may have gone on without this node, or the other way round.
         firm = not change.merged & self._lost
         if not self._members.votes and change.lost:
             firm = False
@@ -152,7 +152,7 @@ class Cluster:
             logger.warning("refused from the group, node%d: %s", sender, error)
 
     def _take(self, messages: list[Message]) -> None:
-        """Note what a call of the replica has changed, and send what it wants sent."""
+        """Record the changes that a call of the replica made, and send the replica's messages."""
         known, knew = self._replica.known, self._knew
         self._knew = known
         if known is not None and known is not knew:
@@ -211,7 +211,7 @@ class Cluster:
             self._queue.popleft()
 
     def _hear_died(self, message: Message) -> None:
-        """The host confirms a death; every member says so, as any of them may be the next."""
+        """Record a death that the host confirms; all members propose it, as any may die next."""
         node = wire.get_int(message, "node", 1, MAX_NODE)
         cause = "it has left" if wire.get_flag(message, "left") else "it is dead"
         self._dead[node] = (wire.get_text(message, "boot"), cause)
@@ -227,7 +227,7 @@ class Cluster:
     # -- operations ------------------------------------------------------------------------------
 
     def _settle(self, known: Snapshot[State]) -> None:
-        """Own operations that have been applied need not be repeated."""
+        """Stop repeating this node's operations that have been applied."""
         run, last = known.marks.get(self.node, (-1, 0))
         if run != self._run:
             return
@@ -237,12 +237,12 @@ class Cluster:
                 result.set_result((known.state, known.index))
 
     def _repeat(self) -> None:
-        """Operations that were delivered while we did not know the state came to nothing."""
+        """Resend pending operations: a delivery while the state was unknown had no effect."""
         for _, message in sorted(self._outstanding.items()):
             self._send(message)
 
     def propose(self, part: str, operation: str, **fields: object) -> int:
-        """Have an operation done, some time soon; return its number."""
+        """Propose an operation without waiting; return its number."""
         self._number += 1
         message = {
             "is": "do", "run": self._run, "number": self._number,
@@ -256,10 +256,10 @@ class Cluster:
     async def commit(
         self, part: str, operation: str, *, within_s: float, **fields: object
     ) -> State:
-        """Have an operation done; return the state it led to when every living node knows it.
+        """Propose an operation; return the resulting state once every living node has that state.
 
-        From then on it cannot be lost while one of them lives. Raises TimedOut; it may be done all
-        the same later.
+        From then on the operation cannot be lost while one of these nodes lives. Raises TimedOut;
+        the operation may still be applied later.
         """
         result: asyncio.Future[tuple[State, int]] = asyncio.get_running_loop().create_future()
         number = self.propose(part, operation, **fields)
@@ -280,7 +280,7 @@ class Cluster:
         return state
 
     async def wait_shared(self) -> None:
-        """Wait until every living node knows what is known here now."""
+        """Wait until every living node knows the state that this node has now."""
         await self.wait_known()
         assert self._replica.known
         index = self._replica.known.index
@@ -292,13 +292,13 @@ class Cluster:
         return {n for n in alive if self._replica.seen.get(n, -1) < index}
 
     def set_state(self, node: int, state: NodeState, cause: str) -> None:
-        """Say that `node` is in this state now, if that follows from the one it is in."""
+        """Propose that `node` enters `state`, if the node's present state allows that."""
         self.propose("view", "state", **self._state_fields(node, state, cause))
 
     async def commit_state(
         self, node: int, state: NodeState, cause: str, *, within_s: float
     ) -> None:
-        """Do the same, and return when every living node knows it; raises TimedOut."""
+        """Propose a node's state, and wait until every living node knows; raises TimedOut."""
         fields = self._state_fields(node, state, cause)
         await self.commit("view", "state", within_s=within_s, **fields)
 
@@ -309,7 +309,7 @@ class Cluster:
         }  # fmt: skip
 
     async def come(self) -> None:
-        """Say that this node is coming up; return when all know."""
+        """Propose that this node is coming up; return when the view has this boot."""
         state = await self.wait_known()
         if state.view.boot_of(self.node) != self.boot or self.node not in state.view.alive:
             self.propose(
@@ -319,7 +319,7 @@ class Cluster:
         await self.changes.wait_for(lambda: self.state.view.boot_of(self.node) == self.boot)
 
     async def rise(self) -> None:
-        """Say that this node has mounted the root; return when it is a member."""
+        """Propose that this node is up, with the root mounted; return when the node is a member."""
         await self.come()
         self.set_state(self.node, NodeState.UP, "it has mounted the root")
         before = {NodeState.NEVERUP, NodeState.COMINGUP}

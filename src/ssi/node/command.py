@@ -17,7 +17,7 @@ from ssi.node.smallfiles import write_bytes
 from ssi.node.stdio import Input, Output, Streams, make_pipes
 
 HANG_UP_S = 5.0
-"""From SIGHUP to SIGKILL, when nobody waits for the command any more."""
+"""From SIGHUP to SIGKILL, when no caller waits for the command any more."""
 
 Sink = Callable[[str, bytes], Awaitable[None]]
 """Takes bytes of the output of that name; waits while the receiver does not use them."""
@@ -33,13 +33,13 @@ class Child:
 
 
 Start = Callable[[Sequence[int]], Awaitable[Child]]
-"""Starts a process that has these as its descriptors from 0 on; raises OSError."""
+"""Starts a process with the given descriptors, numbered from 0; raises OSError."""
 
 
 def start_in_ramdisk(
     argv: Sequence[str], environment: Mapping[str, str], *, session: bool = True
 ) -> Start:
-    """Return what starts a program of the ramdisk, in a session of its own or not."""
+    """Return a function that starts a program of the ramdisk, optionally in a new session."""
 
     async def start(fds: Sequence[int]) -> Child:
         stdin, stdout, stderr = fds
@@ -47,7 +47,7 @@ def start_in_ramdisk(
             *argv, stdin=stdin, stdout=stdout, stderr=stderr, env=environment,
             start_new_session=session,
         )  # fmt: skip
-        # Unlike the daemons it may take a lot of memory, and is then the one to end.
+        # Unlike the daemons, the command may take much memory; the OOM killer may then kill it.
         with contextlib.suppress(OSError):
             write_bytes(f"/proc/{process.pid}/oom_score_adj", b"0")
         return Child(process.pid, process.wait)
@@ -60,7 +60,7 @@ _numbers = itertools.count(time.time_ns())
 
 
 def start_in_userland(launcher: Launcher, program: Program) -> Start:
-    """Return what has the launcher start a program."""
+    """Return a function that starts a program through the launcher."""
 
     async def start(fds: Sequence[int]) -> Child:
         key = f"{PREFIX}{next(_numbers)}"
@@ -77,7 +77,7 @@ def start_in_userland(launcher: Launcher, program: Program) -> Start:
 
 
 async def forget_orphans(launcher: Launcher) -> None:
-    """Forget the commands of the daemon before this one, as they end: nobody waits for them."""
+    """Forget the previous ssid's commands as they end: no caller waits for them."""
     began = next(_numbers)
     await launcher.wait_connected()
     async with asyncio.TaskGroup() as group:
@@ -99,7 +99,7 @@ class Command:
     """One command, run once."""
 
     def __init__(self, sink: Sink, used: Callable[[int], Awaitable[None]]) -> None:
-        """`used` hears how many bytes of standard input the command has taken."""
+        """`used` is called with the number of input bytes that the command has taken."""
         self._sink = sink
         self._used = used
         self._stdin: asyncio.Queue[bytes] = asyncio.Queue()
@@ -107,14 +107,14 @@ class Command:
         self._ended = False
         self._early: list[int] = []
         self.taken = 0
-        """Bytes of its standard input that it had read when it ended."""
+        """Bytes of standard input that the command had read at its end."""
 
     def feed(self, data: bytes) -> None:
-        """Bytes for its standard input; none for the end of it."""
+        """Queue bytes for the command's standard input; empty `data` ends the input."""
         self._stdin.put_nowait(data)
 
     def kill(self, number: int) -> None:
-        """Send a signal to its process group."""
+        """Send a signal to the command's process group."""
         if self._child is None:
             self._early.append(number)
         elif not self._ended:
@@ -122,9 +122,10 @@ class Command:
                 os.killpg(self._child.pid, number)
 
     async def run(self, start: Start, streams: Streams | None = None) -> int:
-        """Run it to its end, with `streams` or pipes; return its status as a shell does.
+        """Run the command to its end, with `streams` or pipes; return the status as a shell does.
 
-        Cancelled, it hangs up, and kills what stays. Raises OSError if it cannot be started.
+        Cancellation sends SIGHUP, then SIGKILL if the command stays. Raises OSError if the command
+        cannot be started.
         """
         with contextlib.closing(streams or make_pipes()) as ends:
             try:
@@ -154,7 +155,7 @@ class Command:
 
     async def _hang_up(self, child: Child) -> None:
         self.kill(signal.SIGHUP)
-        self.kill(signal.SIGCONT)  # a stopped one could not act on it
+        self.kill(signal.SIGCONT)  # a stopped process could not act on SIGHUP
         try:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(HANG_UP_S):

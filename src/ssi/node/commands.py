@@ -35,7 +35,7 @@ MAX_LINES = 10_000
 
 
 class _Running:
-    """A command and the line's part in it."""
+    """A command and its state on the stream line."""
 
     def __init__(self, number: int, line: StreamLine) -> None:
         self.number = number
@@ -48,7 +48,7 @@ class _Running:
         self._line = line
 
     def hear(self, packet: Packet) -> None:
-        """Take what its client says."""
+        """Handle a packet from the command's client."""
         match packet.kind:
             case Kind.STDIN:
                 self.command.feed(packet.data)
@@ -108,7 +108,7 @@ class Commands:
             running.words += packet.data
             if len(running.words) > MAX_WORDS:
                 raise ProtocolError("its words are too many")
-        # None: it has ended while this was under way.
+        # None: the command ended while this packet was under way.
         elif running := self._running.get(packet.number):
             if packet.kind is Kind.RUN:
                 self._start(running, packets.parse_object(packet))
@@ -140,7 +140,7 @@ class Commands:
         environment, session = ENVIRONMENT, True
         if "terminal" in how:
             environment = {**ENVIRONMENT, "TERM": get_text(get_object(how, "terminal"), "name")}
-            # It makes the session itself, so that the terminal is the session's.
+            # setsid creates the session, so that the terminal becomes the controlling terminal.
             argv, session = ["setsid", "-c", "--", *argv], False
         if get_flag(how, "ramdisk"):
             return start_in_ramdisk(argv, environment, session=session)

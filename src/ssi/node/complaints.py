@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Log lines about those who send nonsense: one in a while, so that nobody can fill the log."""
+"""Log lines about peers that send nonsense, rate-limited so that no peer can fill the log."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 
 
 class Complaints:
-    """What is logged about one peer, or about all who are to share a line."""
+    """The complaints about one peer, or about several peers that share a rate limit."""
 
     EVERY_S = 10.0
 
@@ -18,7 +18,7 @@ class Complaints:
         self._kept_back = 0
 
     def add(self, who: object, text: object) -> None:
-        """Log that `who` did what `text` says, or count it if there was a line just now."""
+        """Log `text` about the peer `who`; only count the complaint soon after another line."""
         now = time.monotonic()
         if now < self._next:
             self._kept_back += 1

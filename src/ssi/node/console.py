@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The node's console: it has the size of the window in which the host shows it."""
+"""The node's console, which has the size of its window on the host."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Console:
         rows, columns = (get_int(message, key, 1, 10_000) for key in ("rows", "columns"))
         fd = os.open(self._path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
         try:
-            # The kernel sends SIGWINCH to who is in the foreground there.
+            # The kernel sends SIGWINCH to the console's foreground process group.
             termios.tcsetwinsize(fd, (rows, columns))
         finally:
             os.close(fd)

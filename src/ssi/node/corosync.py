@@ -68,7 +68,7 @@ nodelist {{
 
 
 class Corosync:
-    """The process, which is started unless it runs."""
+    """The corosync process, which is started unless it is running."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -76,11 +76,11 @@ class Corosync:
         self._fd = os.pidfd_open(self._pid)
 
     def fileno(self) -> int:
-        """Return the descriptor that is readable when it has ended."""
+        """Return the descriptor that is readable when corosync has ended."""
         return self._fd
 
     def restart(self) -> bool:
-        """Start another if it has ended; return whether it had."""
+        """Restart corosync if it has ended; return whether a restart was needed."""
         if not select.select([self._fd], [], [], 0)[0]:
             return False
         os.close(self._fd)
@@ -94,8 +94,8 @@ class Corosync:
 def _start(settings: Settings) -> int:
     """Start corosync unless it runs; return its PID.
 
-    Without CAP_IPC_LOCK its mlockall fails, which it only logs: nothing of the ramdisk can be paged
-    out, and locking makes every unused page of it resident.
+    Without CAP_IPC_LOCK corosync's mlockall fails, and corosync only logs the failure. Nothing of
+    the ramdisk can be paged out, and locking would make every unused page resident.
     """
     pid = find_process("corosync")
     if pid:

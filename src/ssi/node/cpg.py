@@ -36,7 +36,7 @@ _DELIVER = ctypes.CFUNCTYPE(
     None, ctypes.c_uint64, ctypes.POINTER(_Name), ctypes.c_uint32, ctypes.c_uint32,
     ctypes.c_void_p, ctypes.c_size_t,
 )  # fmt: skip
-# cpg.h: handle, group, then members, those who left and those who joined, each with its count
+# cpg.h: handle, group, then the present, the departed and the joined members, each with a count
 _LIST = (ctypes.POINTER(_Address), ctypes.c_size_t)
 _CHANGE = ctypes.CFUNCTYPE(
     None, ctypes.c_uint64, ctypes.POINTER(_Name), *_LIST, *_LIST, *_LIST
@@ -49,10 +49,10 @@ class _Callbacks(ctypes.Structure):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Change:
-    """A change of the group. Node numbers: a node has one process in it.
+    """A change of the group, in node numbers: each node has one process in the group.
 
-    `lost` are those who left with their node, `merged` those whose node came with them: what they
-    did before they have done without us.
+    `lost` members left together with their node. `merged` members joined together with their node,
+    and have worked without this node until now.
     """
 
     members: frozenset[int]
@@ -93,10 +93,10 @@ class Group(Connection):
         self._name = _Name(len(name), name.encode())
 
     def join(self) -> None:
-        """Join; `on_change` tells when it has come about. Raises CorosyncError."""
+        """Join the group; `on_change` reports the completion. Raises CorosyncError."""
         self.call("join", ctypes.byref(self._name))
 
-    # An exception in a callback would end in the C library: these only note what has come.
+    # An exception in a callback would end in the C library: the callbacks only queue their input.
 
     def _deliver(
         self, _: int, __: object, node: int, ___: int, message: int | None, length: int
@@ -115,7 +115,7 @@ class Group(Connection):
         return self.is_taken("mcast_joined", CPG_TYPE_AGREED, ctypes.byref(vector), 1)
 
     def dispatch(self) -> None:
-        """Hand out what has come; raise CorosyncError when corosync is gone."""
+        """Deliver pending messages and changes; raise CorosyncError when corosync is gone."""
         super().dispatch()
         while self._come:
             what = self._come.popleft()

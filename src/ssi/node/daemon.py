@@ -50,10 +50,10 @@ from ssi.node.space import ProcessSpace
 from ssi.node.streamline import StreamLine
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-"""Names this life of the node."""
+"""Names this boot of the node."""
 
 KNOWN_S = 10.0
-"""A program that asks waits so long for the cluster's state, after a start of this daemon."""
+"""How long a calling program waits for the cluster's state after a start of ssid."""
 
 
 async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted: bool) -> None:
@@ -65,7 +65,7 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
     log.open([HostLog(host), rootlog])
     async with asyncio.TaskGroup() as group:
         members = Members(settings.node, host, corosync)
-        # Without it this node is no member.
+        # Without corosync this node is not a member.
         members.on_gone = lambda: give_up(host, "corosync has ended")
         cluster = Cluster(settings.node, boot_id, members, host)
         boot = Boot(settings, host, members, cluster, group, restarted=restarted)

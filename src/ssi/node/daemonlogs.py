@@ -21,13 +21,13 @@ FILES = {
     "dlm_controld": Path("/var/log/dlm_controld/dlm_controld.log"),
     "daemons": Path(processes.LOG),
 }
-"""What each source writes. All append, so a truncated file goes on from its beginning."""
+"""Each source's log file. All sources append, so a truncated file goes on from its beginning."""
 
 LIMIT = 1 << 20
 """Bytes. These files are in RAM; the older part of each is, too."""
 
 PAUSE_S = 0.1
-"""Between two looks, so that a daemon that says much is not read line by line."""
+"""Between two reads, so that a busy log is not read line by line."""
 
 MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 
@@ -40,7 +40,7 @@ _DLM = re.compile(r"\w{3} [ \d]\d \d\d:\d\d:\d\d \d+ (.*)", re.ASCII)
 
 
 def read_corosync(line: str, seen_us: int) -> tuple[int, str]:
-    """Return when corosync said what; its clock has no year and is UTC, as all in the ramdisk."""
+    """Return a corosync line's time and text; the stamp has no year, and the ramdisk uses UTC."""
     found = _COROSYNC.fullmatch(line)
     if not found or found[1] not in MONTHS:
         return seen_us, line
@@ -52,12 +52,12 @@ def read_corosync(line: str, seen_us: int) -> tuple[int, str]:
     except ValueError:
         return seen_us, line
     time_us = (when - EPOCH) // timedelta(microseconds=1)
-    # Said before it was seen, so before New Year if that does not fit.
+    # A line is written before it is seen: a later time means a line from before New Year.
     return (time_us if time_us <= seen_us else seen_us), found[7]
 
 
 def read_line(source: str, line: str, seen_us: int) -> tuple[int, str]:
-    """Return time and text of a `line` that was seen now; where it has no exact time, that."""
+    """Return time and text of a `line`; the time is `seen_us` if the line has no exact time."""
     if source == "corosync":
         return read_corosync(line, seen_us)
     found = _DLM.fullmatch(line) if source == "dlm_controld" else None
@@ -65,14 +65,14 @@ def read_line(source: str, line: str, seen_us: int) -> tuple[int, str]:
 
 
 def limit_size(path: Path, tail: Tail, limit: int = LIMIT) -> None:
-    """Begin the file anew if it has got too large. Its daemon keeps it open and notices nothing."""
+    """Rotate a file that is too large. The daemon keeps the file open and notices nothing."""
     if tail.size() > limit:
         older(path).write_bytes(path.read_bytes())
         os.truncate(path, 0)
 
 
 async def follow(log: NodeLog, *, at_end: bool) -> None:
-    """Hand the daemons' lines to `log` until cancelled; with `at_end` only those to come."""
+    """Hand the daemons' lines to `log` until cancelled; with `at_end` only new lines."""
     for path in FILES.values():
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch()

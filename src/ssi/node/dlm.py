@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""dlm_controld on this node: its configuration, its start, and what it must be told."""
+"""dlm_controld on this node: its configuration, its start, and waits for the kernel's DLM."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ def render_config() -> str:
         "enable_fencing=1\n"
         # Members that never mounted have nothing to recover.
         "enable_startup_fencing=0\n"
-        # A confirmed kill is stronger than a vote: the last of three nodes may ask for it too.
+        # A confirmed kill is stronger than a vote: even the last of three nodes may ask for a kill.
         "enable_quorum_fencing=0\n"
-        # But no lockspace starts without quorum: it closes the moment between a joiner's
+        # But no lockspace starts without quorum: this rule covers the moment between a joiner's
         # admission and its mount, in which the network may fail.
         "enable_quorum_lockspace=1\n"
         "post_join_delay=0\n"
@@ -40,7 +40,7 @@ def start_dlm() -> int:
     if pid:
         return pid
     CONFIG.write_text(render_config())
-    # Its log file has all it says. See native/nosyslog.c.
+    # dlm_controld's log file has all its messages. See native/nosyslog.c.
     environment = {**os.environ, "LD_PRELOAD": "/usr/lib/ssi/nosyslog.so"}
     return start_process(["dlm_controld", "--foreground"], environment)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Points at which a test has something die: this daemon, this node, CRIU, connections."""
+"""Points at which a test kills ssid, this node, CRIU or connections."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 FILE = Path("/run/ssi/public/fault")
-"""Holds a point's name, and behind it "node", "criu" or "cut" if not the daemon ends but that; or
-"wait", until somebody writes to REACHED. It is only in tests; in the userland it is in /run/ssi."""
+"""Holds a point's name. A second word "node", "criu" or "cut" names another victim than ssid; with
+"wait", ssid waits until the test writes to REACHED. The file exists only in tests; the userland
+sees the file in /run/ssi."""
 
 REACHED = Path("/run/ssi/public/fault.reached")
 STEP_S = 0.02
@@ -23,7 +24,7 @@ KILLED_S = 5.0
 
 
 def hit(point: str, criu: int = 0) -> bool:
-    """Have that happen here which is wished; tell whether something was."""
+    """Inject the fault that is requested for `point`; tell whether there was a fault."""
     if not os.access(FILE, os.F_OK):
         return False
     try:
@@ -39,7 +40,7 @@ def hit(point: str, criu: int = 0) -> bool:
         case ["criu"]:
             with contextlib.suppress(ProcessLookupError), _opened(criu or os.getpid()) as pidfd:
                 signal.pidfd_send_signal(pidfd, signal.SIGKILL)
-                # Here, not soon after.
+                # CRIU must die at this point, not soon after.
                 select.select([pidfd], [], [], KILLED_S)
         case ["cut"]:
             cut()

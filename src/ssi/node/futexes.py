@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Futexes in files of the root: who waits for one on another node is woken as well.
+"""Futexes in files of the root: a wake reaches waiters on other nodes as well.
 
-Semaphores and mutexes that processes share are words of a file that all have mapped, and the same
-on all nodes; but FUTEX_WAKE finds only who waits in its own kernel. The kernel tells of each wake
-by which fewer were woken than were to be (image/kernel/patches/futex-elsewhere.patch), and
-forgets it when all other nodes have done it: a daemon that is killed in between is told again.
+Semaphores and mutexes that processes share are words of a mapped file, and the same on all nodes;
+but FUTEX_WAKE finds only waiters in its own kernel. The kernel reports each wake that woke fewer
+waiters than requested (image/kernel/patches/futex-elsewhere.patch). The kernel forgets the wake
+when all other nodes have repeated it: if ssid is killed before, the next ssid gets the report.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _MASK = 2**32 - 1
 
 
 class Futexes:
-    """Those of this node."""
+    """This node's part in futex wakes across nodes."""
 
     def __init__(self, asking: Asking, ics: Ics, launcher: Launcher) -> None:
         self._asking = asking
@@ -72,7 +72,7 @@ class Futexes:
 
     def _read(self) -> None:
         if self._under_way >= MOST_AT_ONCE:
-            # What comes meanwhile the kernel puts together.
+            # The kernel merges the wakes that arrive meanwhile.
             asyncio.get_running_loop().remove_reader(self._fd)
             return
         with contextlib.suppress(BlockingIOError):
@@ -84,7 +84,7 @@ class Futexes:
         number, place, count, bitset, handle = _TOLD.unpack(told)
         words = {"name": read_name(handle), "place": place, "count": count, "bitset": bitset}
         try:
-            # An error does not keep it, or the kernel would have it for ever.
+            # A node's error does not leave the wake pending, or the kernel would keep it for ever.
             await self._asking.ask_all(self._asking.others, "futex-wake", words)
             fcntl.ioctl(self._fd, _DONE, _NUMBER.pack(number))
         finally:
@@ -105,7 +105,7 @@ class Futexes:
             with open_name(name) as file:
                 fcntl.ioctl(self._fd, _WAKE, _HERE.pack(place, file, count, bitset, 0))
         except OSError as error:
-            # It may be gone, and so is who might have waited.
+            # The file may be gone, and then its waiters are gone too.
             if error.errno != errno.ESTALE:
                 logger.warning("a futex of %s: %s", name, error)
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The serial line to the host's supervisor: who hears what comes, and what is said.
+"""The serial line to the host's supervisor: dispatching and sending of messages.
 
-It is a wire of its own, so that admission works when the network does not. A real machine has none;
-there ssh does these things.
+The line is a wire of its own, so that admission works when the network does not. A real machine has
+no such line; there ssh does these things.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Hearer = Callable[[Message], None]
 
 
 def open_raw(path: str) -> int:
-    """Open the terminal at `path` for plain bytes, without waiting for any."""
+    """Open the terminal at `path` in raw, non-blocking mode."""
     fd = os.open(path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
     tty.setraw(fd, termios.TCSANOW)
     return fd
@@ -40,7 +40,7 @@ async def open_line(path: str) -> Line:
         asyncio.streams.FlowControlMixin, os.fdopen(open_raw(path), "wb", 0)
     )
     writer = asyncio.StreamWriter(transport, flow, reader, loop)
-    # A daemon that died in the middle of a line left it open.
+    # An ssid that died in the middle of a line left the line unterminated.
     writer.write(b"\n")
     return Line(reader, writer)
 
@@ -53,11 +53,11 @@ class HostLine:
         self._hearers: dict[str, Hearer] = {}
 
     def hear(self, kind: str, hearer: Hearer) -> None:
-        """Call `hearer` with each message of `kind`. It must not block."""
+        """Call `hearer` with each message of `kind`. `hearer` must not block."""
         self._hearers[kind] = hearer
 
     def say(self, kind: str, **fields: object) -> None:
-        """Tell the host something small."""
+        """Send the host a small message."""
         self._line.post({"is": kind, **fields})
 
     def waiting(self) -> int:
@@ -65,11 +65,11 @@ class HostLine:
         return self._line.waiting()
 
     async def stream(self, message: Mapping[str, object]) -> None:
-        """Send the host something large, as fast as the line takes it."""
+        """Send the host a large message, as fast as the line allows."""
         await self._line.send(message)
 
     async def listen(self) -> None:
-        """Hand out messages until cancelled. A bad one is refused and logged."""
+        """Dispatch messages until cancelled. A bad message is refused and logged."""
         async for message in self._line.messages():
             try:
                 kind = get_text(message, "is")

@@ -15,7 +15,7 @@ BURST = 64 * 1024
 fencing first."""
 
 BEHIND = 64 * 1024
-"""With so much waiting for the line, no log is added."""
+"""While more bytes than this wait for the line, ssid adds no log lines."""
 
 AGAIN_S = 1.0
 
@@ -28,7 +28,7 @@ class Allowance:
         self._at_s = now_s
 
     def take(self, count: int, now_s: float) -> bool:
-        """Count `count` bytes as sent; False, and none are, if there is no allowance for them."""
+        """Count `count` bytes as sent; beyond the allowance, count nothing and return False."""
         self._free = min(BURST, self._free + RATE * (now_s - self._at_s))
         self._at_s = now_s
         if self._free < count:
@@ -44,7 +44,7 @@ class _Source:
 
 
 class HostLog:
-    """An outlet of the node's log that leaves out what would be too much for the line."""
+    """An outlet of the node's log that drops log lines which would overload the serial line."""
 
     def __init__(self, host: HostLine) -> None:
         self._host = host
@@ -63,7 +63,7 @@ class HostLog:
         source.left_out += 1
 
     def _resume(self, source: _Source, last: LogLine) -> None:
-        """Say how many lines were left out; from then on they are sent again."""
+        """Report how many lines were left out, and resume sending."""
         note = dataclasses.replace(
             last, time_us=now_us(), text=f"{source.left_out} lines left out here"
         )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The kernel's warnings and errors: they are in the node's log, and not on its console."""
+"""The kernel's warnings and errors go to the node's log, not to its console."""
 
 from __future__ import annotations
 
@@ -15,31 +15,31 @@ MESSAGES = "/dev/kmsg"
 LEVELS = Path("/proc/sys/kernel/printk")
 WARNING = 4
 RECORD = 8192
-"""Bytes; longer ones cannot be read."""
+"""Bytes; longer records cannot be read."""
 
 _RECORD = re.compile(r"(\d+),\d+,\d+,[^;]*;([^\n]*)", re.ASCII)
 
 
 def quiet_console() -> None:
-    """Have the console show no messages but those of a kernel that dies.
+    """Limit the console to the messages of a dying kernel.
 
-    Until a node is up they belong there: the host keeps what a console says, and has nothing else
-    of a node that does not boot.
+    Until a node is up, kernel messages belong on the console: the host keeps the console's output,
+    and has nothing else of a node that does not boot.
     """
     LEVELS.write_text("1\n")
 
 
 def parse_record(record: str) -> str | None:
-    """Return what a record of the kernel's log says; None if it is no warning, and no error."""
+    """Return the text of a kernel log record; None unless the record is a warning or an error."""
     found = _RECORD.match(record)
-    # Above the three bits of the level is whose message it is: 0 is the kernel.
+    # The facility is above the three bits of the level: 0 is the kernel.
     if not found or int(found[1]) > WARNING:
         return None
     return found[2]
 
 
 async def follow(log: NodeLog, *, at_end: bool) -> None:
-    """Hand the kernel's messages to `log` until cancelled; with `at_end` only those to come."""
+    """Hand the kernel's messages to `log` until cancelled; with `at_end` only new messages."""
     fd = os.open(MESSAGES, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     if at_end:
         os.lseek(fd, 0, os.SEEK_END)
@@ -47,7 +47,7 @@ async def follow(log: NodeLog, *, at_end: bool) -> None:
     def read() -> None:
         try:
             record = os.read(fd, RECORD).decode(errors="replace")
-        except (BlockingIOError, BrokenPipeError):  # the latter: some were overwritten
+        except (BlockingIOError, BrokenPipeError):  # the latter: records were overwritten
             return
         text = parse_record(record)
         if text is not None:

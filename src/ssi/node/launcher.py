@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The launcher's client: what is started in the userland, and how it ended, whoever asked for it.
+"""The launcher's client: all jobs that are started in the userland, and their exit statuses.
 
-native/launcher.c is the other side, native/launcher.h the packets. It outlives this daemon: what it
-started before this daemon connects is told at once.
+native/launcher.c is the other side, native/launcher.h the packets. The launcher outlives ssid, and
+reports its earlier jobs as soon as ssid connects.
 """
 
 from __future__ import annotations
@@ -73,15 +73,15 @@ class _Flag(enum.IntFlag):
 UNLIMITED = 2**64 - 1
 
 STAYS, LEADS = -1, 0
-"""Groups: that of the launcher, and a new one."""
+"""Process groups: the launcher's group, and a new group."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Program:
-    """What is to be started, and as whom."""
+    """A program to be started, and its credentials."""
 
     argv: Sequence[str]
-    """Empty for a stand-in, whose only descriptor is the socket that it is to listen on."""
+    """Empty for a stand-in, whose only descriptor is its listening socket."""
     environment: Mapping[str, str]
     cwd: str = "/"
     uid: int = 0
@@ -90,32 +90,32 @@ class Program:
     umask: int = 0o22
     nice: int = 0
     pid: int = 0
-    """The PID it must have; 0 for any."""
+    """The PID that the process must have; 0 for any."""
     effective: tuple[int, int] | None = None
-    """User and group, if they are not the real ones."""
+    """Effective user and group, if they differ from the real IDs."""
     session: bool = True
-    """Whether it leads a session of its own."""
+    """Whether the process leads a session of its own."""
     group: int = LEADS
-    """The process group that it joins, within the launcher's session; see STAYS and LEADS."""
+    """The group that the process joins, within the launcher's session; see STAYS and LEADS."""
     blocked: int = 0
     ignored: int = 0
     """Signals: bit n-1 for signal n."""
     limits: Sequence[tuple[int, int]] = ()
-    """Resource limits by number, soft and hard; those of the launcher if there are none."""
+    """Resource limits by number, soft and hard; empty for the launcher's limits."""
     no_new_privileges: bool = False
     visitors: bool = False
     """A stand-in below which `cwd` is /dev."""
     death_signal: int = 0
-    """The signal it gets when its parent ends."""
+    """The signal that the process gets when its parent ends."""
     named: bool = False
-    """Whether the first word is the program's path, and only the others are its own."""
+    """Whether the first word is the program's path, and only the other words are its argv."""
 
 
 @dataclasses.dataclass(slots=True)
 class _Job:
     pid: int
     status: int | None = None
-    """As waitpid gives it; None while it runs."""
+    """The status from waitpid; None while the job runs."""
 
 
 def _pack_start(
@@ -158,7 +158,7 @@ def check_program() -> None:
 
 
 async def wait_freed(pid: int) -> bool:
-    """Wait until nobody has the PID; False if it is that of a process which is not ending."""
+    """Wait until the PID is free; False if the PID's process is not ending."""
     return is_ending(pid) and await wait_until(
         lambda: not Path(f"/proc/{pid}").exists(), within_s=ENDS_S
     )
@@ -176,16 +176,16 @@ class Launcher:
         self._told = False
         self._changes = Changes()
         self.kept: dict[str, int] = {}
-        """What this daemon or one before it has given to keep; once connected, all of it. Whoever
-        uses a descriptor takes it out and owns it."""
+        """The descriptors that the launcher keeps for this or an earlier ssid; complete once
+        connected. The user of a descriptor removes the entry and owns the descriptor."""
         self.on_change: Callable[[str, int], None] = lambda _key, _status: None
-        """Called when something stops, goes on or ends, and at a connection for all of which that
-        is true. The status is as waitpid gives it."""
+        """Called when a job stops, continues or ends, and after connecting for each job that has
+        done so. The status is in waitpid's form."""
         self.pid = 0
-        """The launcher's own."""
+        """The launcher's PID."""
 
     async def run(self) -> None:
-        """Keep it running, and connected, until cancelled."""
+        """Keep the launcher running, and connected, until cancelled."""
         while True:
             try:
                 await self._connect()
@@ -200,17 +200,17 @@ class Launcher:
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
         if connection.connect_ex(os.fspath(self._path)):
             started = start_process([str(PROGRAM), str(self._node), str(USERLAND), str(self._path)])
-            # Nothing tells of its socket.
+            # No event announces the launcher's socket.
             if not await wait_until(
                 lambda: not connection.connect_ex(os.fspath(self._path)), within_s=CONNECT_S
             ):
                 raise SsiError(f"{PROGRAM} does not answer", hint="see /run/ssi/daemons.log")
-            reap(started)  # it goes on as a child of its own
+            reap(started)  # the launcher goes on in a child of this process
         self._take(connection)
         await self._changes.wait_for(lambda: self._told or self._socket is None)
 
     async def connect(self) -> None:
-        """Connect to a stand-in; raises OSError if it is not there."""
+        """Connect to a stand-in; raises OSError if the stand-in does not exist."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
         connection.connect(os.fspath(self._path))
         self._take(connection)
@@ -224,34 +224,34 @@ class Launcher:
         asyncio.get_running_loop().add_reader(connection, self._read)
 
     async def wait_connected(self) -> None:
-        """Wait until it is known what runs and what is kept."""
+        """Wait until the launcher has reported its jobs and kept descriptors."""
         await self._changes.wait_for(lambda: self._socket is not None and self._told)
 
     async def wait_gone(self) -> None:
-        """Wait until it is gone, or left."""
+        """Wait until the launcher is gone, or ssid has closed the connection."""
         await self._changes.wait_for(lambda: self._socket is None)
 
     @property
     def keys(self) -> set[str]:
-        """Of all that runs, or has ended and is not forgotten."""
+        """The keys of all jobs that run, or have ended and are not forgotten."""
         return set(self._jobs)
 
     def pid_of(self, key: str) -> int | None:
-        """Return the PID of what runs under `key`."""
+        """Return the PID of the job that runs under `key`."""
         job = self._jobs.get(key)
         return job.pid if job and job.status is None else None
 
     def job_of(self, key: str) -> tuple[int, int | None] | None:
-        """Return PID and status of what was started under `key`; None if nothing was."""
+        """Return PID and status of the job under `key`; None if there is no such job."""
         job = self._jobs.get(key)
         return (job.pid, job.status) if job else None
 
     async def start(
         self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None = None
     ) -> int:
-        """Start `program` with `fds` as its descriptors from 0 on, or of these numbers.
+        """Start `program` with `fds` as its descriptors, numbered from 0 or by `numbers`.
 
-        Returns its PID. If something was started under `key` before, that it is. Raises OSError,
+        Returns the PID; if a job exists under `key` already, that job's PID. Raises OSError,
         SsiError.
         """
         try:
@@ -259,7 +259,7 @@ class Launcher:
         except FileExistsError:
             if not await wait_freed(program.pid):
                 raise
-        # Once: a group or a session of others may have the number, and no process.
+        # Retry only once: the number may belong to a group or a session, and to no process.
         return await self._start(key, program, fds, numbers)
 
     async def _start(
@@ -283,7 +283,7 @@ class Launcher:
         return self._jobs[key].pid
 
     async def become(self, program: Program, fds: Sequence[int], numbers: Sequence[int]) -> None:
-        """Have it, a stand-in, become `program`. Nothing is told any more.
+        """Make a stand-in execute `program`. The stand-in sends no more reports.
 
         Raises OSError, SsiError.
         """
@@ -293,7 +293,7 @@ class Launcher:
             await self.wait_gone()
 
     async def wait(self, key: str) -> int:
-        """Wait until what runs under `key` has ended; return its status as waitpid gives it."""
+        """Wait until the job under `key` has ended; return its status in waitpid's form."""
         await self._changes.wait_for(lambda: self._status_of(key) is not None)
         status = self._status_of(key)
         assert status is not None
@@ -304,25 +304,25 @@ class Launcher:
         return job.status if job else LOST << 8
 
     def forget(self, key: str) -> None:
-        """Forget what has ended under `key`, so that it may be used again."""
+        """Forget the ended job under `key`, so that the key may be used again."""
         job = self._jobs.get(key)
         if job and job.status is not None and self._socket:
             del self._jobs[key]
             self._send(_HEAD.pack(_Request.FORGET, key.encode()))
 
     def keep(self, key: str, fd: int) -> None:
-        """Have `fd` handed to each daemon that comes after this one; it stays this one's, too."""
+        """Make the launcher hand `fd` to each later ssid; this ssid keeps `fd` too."""
         self._send(_HEAD.pack(_Request.KEEP, key.encode()), [fd])
 
     def adopt(self, children: Mapping[str, int]) -> None:
-        """Tell it, a stand-in that is one again, of all children that it has, by their keys."""
+        """Tell a process that has become a stand-in again of all its children, by their keys."""
         for key, pid in children.items():
             self._jobs[key] = _Job(pid)
             self._send(_ADOPT.pack(_Request.ADOPT, key.encode(), pid))
         self._send(_ADOPT.pack(_Request.ADOPT, b"", 0))
 
     def end(self) -> None:
-        """End it, a stand-in."""
+        """End a stand-in."""
         if self._socket:
             self._send(_HEAD.pack(_Request.END, b""))
 
@@ -343,7 +343,7 @@ class Launcher:
         try:
             socket.send_fds(self._socket, [data], list(fds))
         except BlockingIOError:
-            # It reads at once.
+            # The launcher reads at once.
             self._socket.setblocking(True)
             try:
                 socket.send_fds(self._socket, [data], list(fds))
@@ -359,7 +359,7 @@ class Launcher:
         except ConnectionError:
             data, fds = b"", []
         if not data:
-            # It was killed; what it had started goes on, and nobody hears how it ends.
+            # The launcher was killed; its jobs go on, and their exit statuses are lost.
             self.close()
             return
         kind, name, pid, status = _REPLY.unpack(data)
@@ -383,7 +383,7 @@ class Launcher:
                 self._told = True
 
     def close(self) -> None:
-        """Leave it, and all that it runs, to the next daemon."""
+        """Leave the launcher and its jobs to the next ssid."""
         if self._socket is None:
             return
         asyncio.get_running_loop().remove_reader(self._socket)

@@ -25,9 +25,10 @@ USERS_S = 3.0
 STEP_S = 5.0
 
 PAGES = "ssi-pages"
-"""Has the memory of a process that has left, until that has all of it (native/criu/preload.c)."""
+"""The process that keeps a moved process's memory until all pages are fetched
+(native/criu/preload.c)."""
 PAGES_S = 8.0
-"""Within the host's deadline. Who has not got his memory by then dies of it."""
+"""Within the host's deadline. A process that has not fetched its memory by then dies."""
 
 
 def power_off() -> None:
@@ -36,7 +37,7 @@ def power_off() -> None:
 
 
 def give_up(host: HostLine, why: str) -> None:
-    """Switch this node off, which cannot go on: others must recover what it has."""
+    """Switch off this node, which cannot go on: the other nodes must do the recovery."""
     logger.error("%s: switching off", why)
     host.say("dying", why=why)
     power_off()
@@ -49,14 +50,14 @@ def _signal(pids: list[int], number: int) -> None:
 
 
 def _kill_porter() -> bool:
-    """Kill it, which runs from the root, if it is there: its children go with it."""
+    """Kill the porter, if there is one: the porter runs from the root. Its children die too."""
     pid = find_process(program.PROGRAM.name)
     _signal([pid] if pid else [], signal.SIGKILL)
     return bool(pid)
 
 
 def _has_pages() -> bool:
-    """Tell whether memory is here that others still need."""
+    """Tell whether this node has memory that moved processes still need."""
     for pid in list_userland():
         with contextlib.suppress(OSError):
             if read_record(f"/proc/{pid}/comm") == f"{PAGES}\n":
@@ -80,8 +81,8 @@ async def end_userland() -> None:
 async def leave(host: HostLine, how: str) -> None:
     """Leave the cluster in order and switch off. The host has a deadline of its own.
 
-    `how` says what the whole cluster does (state.init.How): a virtual node is switched on again by
-    the host, when all have left.
+    `how` is the whole cluster's action (state.init.How): for a reboot, the host switches the
+    virtual nodes on again when all have left.
     """
     host.say("going", how=how)
     host.say("phase", name="leaving")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""System calls and functions of the C library for which Python has none."""
+"""System calls and functions of the C library for which Python has no wrapper."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 """The socket on which programs of the userland call this daemon; an applet answers each name.
 
 The socket's folder is bind-mounted in the userland (make-userland): when the daemon restarts, the
-folder stays and gets a new socket of the same name. Who calls is known by the kernel's word alone.
-Nobody gets more than a share of the connections.
+folder stays and gets a new socket of the same name. Only the kernel's credentials identify a
+caller. No user gets more than a share of the connections.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ BACKLOG = 128
 ROOT_SHARE = 4096
 USER_SHARE = 1024
 USERS_SHARE = 8192
-"""Connections at a time: of root, of one other user, of all others together; a ghost has one as
-long as it lives. Together below the descriptors that ssi.node.main lets us have."""
+"""Connections at a time: of root, of one other user, of all other users together. A ghost has a
+connection as long as it lives. The sum is below the descriptor limit that ssi.node.main sets."""
 
 MAX_REPORTS = 4096
-"""Of a ghost that wait to be read."""
+"""Unread reports of one ghost."""
 
 MAX_SIGNAL = signal.NSIG - 1
 
@@ -63,7 +63,7 @@ class Signal:
 
 
 class Inbox:
-    """What a caller gives besides the request: standard input and signals."""
+    """A caller's input besides the request: standard input and signals."""
 
     def __init__(self, give_credit: Callable[[int], None] = lambda _: None) -> None:
         self._give_credit = give_credit
@@ -98,23 +98,23 @@ class Inbox:
     def _put_signal(self, number: int) -> None:
         if not 1 <= number <= MAX_SIGNAL:
             raise ProtocolError(f"signal {number}")
-        # One that is pending is not pending twice, as in the kernel. Nor can they fill our memory.
+        # A signal is pending only once, as in the kernel. So signals cannot fill ssid's memory.
         if Signal(number) not in self._signals:
             self._signals.append(Signal(number))
 
     async def receive(self) -> bytes | Signal:
-        """Return the next signal or, without one, the next bytes; none is the end of input."""
-        # Ctrl-C must not wait behind input that nobody reads.
+        """Return the next signal, or else the next bytes; empty bytes are the end of input."""
+        # Ctrl-C must not wait behind unread input.
         await self._wait_for(lambda: self._signals or self._input)
         return self._signals.popleft() if self._signals else self._take_input()
 
     async def receive_signal(self) -> Signal:
-        """Return the next signal, whatever input there is."""
+        """Return the next signal, regardless of pending input."""
         await self._wait_for(lambda: self._signals)
         return self._signals.popleft()
 
     async def receive_input(self) -> bytes:
-        """Return the next bytes, whatever signals there are; none is the end of input."""
+        """Return the next bytes, regardless of pending signals; empty at the end of input."""
         await self._wait_for(lambda: self._input)
         return self._take_input()
 
@@ -138,7 +138,7 @@ class Inbox:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Request:
-    """What is asked, and by whom."""
+    """A request, and the caller's credentials."""
 
     argv: tuple[str, ...]
     environment: Mapping[str, str]
@@ -152,21 +152,21 @@ class Request:
 
     @property
     def name(self) -> str:
-        """Of the applet."""
+        """The applet's name."""
         return posixpath.basename(self.argv[0])
 
     async def receive(self) -> bytes | Signal:
         """Return the next signal, or bytes of standard input, none at its end.
 
-        For programs that send them (`onall`); the others' standard input stays where it is.
+        Only some programs send both (`onall`); other programs leave their standard input unread.
         """
         return await self.inbox.receive()
 
 
 class _Caller(Lines):
-    """A connection: first comes what is asked, then frames, which go into the inbox.
+    """A connection: the request comes first, then frames, which go into the inbox.
 
-    Who has it is cancelled when the caller is gone, or talks nonsense.
+    The task that owns the connection is cancelled when the caller is gone, or sends nonsense.
     """
 
     def __init__(self, connection: socket.socket) -> None:
@@ -212,7 +212,7 @@ class _Caller(Lines):
 class Output:
     """Where an applet writes. Each write waits while the caller is not reading.
 
-    What fits into a frame is one frame.
+    Data that fits into a frame is sent as one frame.
     """
 
     def __init__(self, line: Lines) -> None:
@@ -227,7 +227,7 @@ class Output:
         await self._send(Reply.STDERR, data)
 
     async def order(self, data: bytes) -> None:
-        """Order a ghost to do something."""
+        """Send an order to a ghost."""
         await self._send(Reply.ORDER, data)
 
     async def _send(self, kind: Reply, data: str | bytes) -> None:
@@ -254,7 +254,7 @@ class _Shares:
 
     @contextlib.contextmanager
     def __call__(self, uid: int) -> collections.abc.Iterator[bool]:
-        """Hold a connection of `uid`; False if he has too many."""
+        """Count a connection of `uid`; yield False if the user has too many."""
         if not self._has_room(uid):
             yield False
             return
@@ -267,7 +267,7 @@ class _Shares:
 
 
 def open_listener(folder: Path) -> socket.socket:
-    """Return a listening socket in `folder`, in place of one that an earlier daemon left there."""
+    """Return a listening socket in `folder`, in place of an earlier ssid's socket."""
     folder.mkdir(mode=0o755, exist_ok=True)
     folder.chmod(0o755)
     path = folder / frames.SOCKET_NAME
@@ -276,9 +276,9 @@ def open_listener(folder: Path) -> socket.socket:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
         listener.bind(os.fspath(fresh))
-        fresh.chmod(0o666)  # everybody may ask; each applet judges who may what
+        fresh.chmod(0o666)  # all users may call; each applet checks the caller's rights
         listener.listen(BACKLOG)
-        # Only now: under its name it is never seen without somebody who listens.
+        # Rename last: a socket that appears under this name is listening already.
         fresh.rename(path)
     except BaseException:
         listener.close()
@@ -300,7 +300,7 @@ class LocalServer:
         self._complaints = Complaints(logger)
 
     def serve(self, name: str, applet: Applet) -> None:
-        """Have `applet` answer those who come as `name`."""
+        """Register `applet` for requests under `name`."""
         self._applets[name] = applet
 
     async def run(self) -> None:
@@ -317,9 +317,9 @@ class LocalServer:
                         try:
                             connection, _ = listener.accept()
                         except BlockingIOError:
-                            continue  # he has gone
+                            continue  # the caller has gone
                         except OSError as error:
-                            # No descriptor or memory is left: those who have some give them back.
+                            # No descriptor or memory is left: wait until some are released.
                             logger.warning("accept: %s", error)
                             await asyncio.sleep(AGAIN_S)
                         else:
@@ -351,11 +351,11 @@ class LocalServer:
                 call.argv, call.environment, call.cwd, call.umask,
                 peer.pid, peer.uid, peer.gid, peer.groups, caller.inbox,
             )  # fmt: skip
-            # From here on the caller must not just ask again: something may have been done.
+            # From here on the caller must not just retry: the request may have had an effect.
             caller.post(frames.encode_frame(Reply.ACCEPTED))
             status = await self._run(request, Output(caller))
             caller.post(frames.encode_frame(Reply.END, bytes([status & 0xFF])))
-            # He may read slowly: a pager on `cluster -v`, say. Only his own share is held.
+            # The caller may read slowly (`cluster -v | less`), but holds only its user's share.
             await caller.flush()
         except TimeoutError:
             self._complaints.add(_name(peer), f"no request within {REQUEST_S} s")
@@ -385,7 +385,7 @@ class LocalServer:
             return error.exit_status
         except Exception as error:
             if isinstance(error, FileNotFoundError | ProcessLookupError) and is_ending(request.pid):
-                return SOFTWARE  # it was about the caller, and nobody will hear it
+                return SOFTWARE  # the error concerns the caller, which is ending
             logger.exception("applet %s", name)
             await output.error(f"{name}: an error in the node daemon; see its log\n")
             return SOFTWARE

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The daemon's log: a file in RAM, and whatever else wants the lines of this node."""
+"""The daemon's log: a file in RAM, and the other outlets for the lines of this node."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ LIMIT = 1 << 20
 """Bytes; twice that are kept in RAM."""
 
 EARLY = 500
-"""Lines kept until there is somebody to hand them to."""
+"""Lines kept until the outlets are open."""
 
 Outlet = Callable[[LogLine], None]
-"""Takes a line at once or never: it must neither wait nor log."""
+"""Takes a line at once or never: an outlet must neither wait nor log."""
 
 
 class NodeLog(logging.Handler):
@@ -41,7 +41,7 @@ class NodeLog(logging.Handler):
         try:
             lines = self.format_line.lines(record)
             append(self._path, "".join(f"{line}\n" for line in lines), LIMIT)
-        except Exception:  # as logging's own handlers: no log is worth one
+        except Exception:  # as logging's own handlers: no log line is worth an exception
             self.handleError(record)
             return
         for line in lines:
@@ -62,7 +62,7 @@ class NodeLog(logging.Handler):
             self._loop.call_soon_threadsafe(self._hand_on, line)
 
     def open(self, outlets: list[Outlet]) -> None:
-        """Hand every line to `outlets` from now on, first those kept; called in the event loop."""
+        """Hand the kept lines and all later lines to `outlets`; called in the event loop."""
         self._loop = asyncio.get_running_loop()
         self._outlets = outlets
         while self._early:
@@ -70,14 +70,14 @@ class NodeLog(logging.Handler):
 
 
 def set_up_logging(node: int) -> NodeLog:
-    """Have all that is logged in this process go to the node's log."""
+    """Send all log records of this process to the node's log."""
     log = NodeLog(node)
     logging.basicConfig(handlers=[log], level=logging.INFO)
     return log
 
 
 def set_view(number: int) -> None:
-    """Lines are of view `number` from now on."""
+    """Mark log lines with view `number` from now on."""
     for handler in logging.getLogger().handlers:
         if isinstance(handler, NodeLog):
             handler.format_line.view = number

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The event loop of this daemon, which asks the kernel less than that of Python.
+"""ssid's event loop, which makes fewer system calls than Python's loop.
 
 A virtual node reads its clock by a system call, and each turn of Python's loop reads the clock and
 looks for events, while there is work to do as well. Here a timer may run out early, by as much time
@@ -13,7 +13,7 @@ import selectors
 import time
 
 MOST_TURNS = 16
-"""So many turns the loop takes before it looks for events."""
+"""The loop polls for events after at most this many turns."""
 
 
 class _Selector(selectors.EpollSelector):
@@ -25,7 +25,7 @@ class _Selector(selectors.EpollSelector):
         self.now = time.monotonic()
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Return what has happened; nothing at once if the loop has something to do."""
+        """Return the ready events; return no events at once if the loop has work to do."""
         if timeout is not None and timeout <= 0 and self._turns < MOST_TURNS:
             self._turns += 1
             return []
@@ -43,5 +43,5 @@ class Loop(asyncio.SelectorEventLoop):
         super().__init__(self._events)
 
     def time(self) -> float:
-        """Return it, in seconds."""
+        """Return the time of the last poll, in seconds."""
         return self._events.now

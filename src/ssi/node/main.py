@@ -28,21 +28,21 @@ def start_network(settings: Settings) -> None:
     """Give the interface its addresses and set the host name."""
     address = f"{node_address(settings.node)}/{PREFIX_LENGTH}"
     address6 = f"{node_address(settings.node, ipv6=True)}/{PREFIX_LENGTH6}"
-    # Nobody else can have them: they need not be looked for first.
+    # No other node can have these addresses: skip duplicate address detection.
     write_bytes(f"/proc/sys/net/ipv6/conf/{settings.interface}/accept_dad", b"0")
     for argv in (
         ["hostname", node_name(settings.node)],
         ["ip", "addr", "replace", address, "broadcast", "+", "dev", settings.interface],
         ["ip", "addr", "replace", address6, "dev", settings.interface],
         ["ip", "link", "set", settings.interface, "up"],
-        # Whether somebody answers there is the host's affair.
+        # The host decides whether a gateway answers there.
         ["ip", "route", "replace", "default", "via", GATEWAY],
     ):
         os.waitpid(start_process(argv), 0)
 
 
 def main() -> int:
-    """Run the daemon; called by PID 1, again whenever it ends."""
+    """Run the daemon; PID 1 calls this again whenever the daemon ends."""
     restarted = os.path.isdir(RUN)
     os.makedirs(RUN, mode=0o700, exist_ok=True)
     os.chdir("/")
@@ -61,7 +61,7 @@ def main() -> int:
     from ssi.node.loop import Loop  # noqa: PLC0415
 
     log = set_up_logging(settings.node)
-    # What is loaded stays: no search for garbage need look at it.
+    # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
     with asyncio.Runner(loop_factory=Loop) as runner:
         runner.run(run(settings, log, corosync, restarted=restarted))

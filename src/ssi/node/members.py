@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Follows corosync: its view goes to the host, the host's word on votes goes to corosync."""
+"""Follows corosync: ssid reports the ring to the host, and the host's vote counts to corosync."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _T = TypeVar("_T")
 
 
 async def retry(call: Callable[[], _T], restart: Callable[[], bool] = lambda: False) -> _T:
-    """Return what `call` returns once corosync, which has just been started, takes it.
+    """Return the result of `call` once a freshly started corosync accepts the call.
 
-    Raises CorosyncError when `restart`, asked now and then, has started another.
+    Raises CorosyncError when `restart`, which is called now and then, has restarted corosync.
     """
-    # Its socket appears some time after its start, and nothing announces it.
+    # corosync's socket appears some time after the start, and no event announces the socket.
     look = time.monotonic() + LOOK_S
     while True:
         try:
@@ -54,18 +54,18 @@ class Members:
         self.votes = False
         """This node has a vote: it has mounted the root, or is the first to."""
         self.founds = False
-        """It is the first of a cluster, and nothing was before."""
+        """This node is the first of a cluster, and no earlier state exists."""
         self.on_gone: Callable[[], None] = lambda: None
         self.on_facts: Callable[[], None] = lambda: None
-        """Called when the ring or one of the above has changed."""
+        """Called when the ring, `votes` or `founds` has changed."""
         host.hear("expected", self._hear_expected)
 
     async def connect(self, *, within_s: float) -> None:
         """Connect to corosync, which has been started, and follow its views."""
         try:
             async with asyncio.timeout(within_s):
-                # It may abort itself when nodes meet (orf_token_rtr: Assertion
-                # `range < QUEUE_RTR_ITEMS_SIZE_MAX' failed).
+                # corosync may abort when nodes meet (orf_token_rtr: Assertion `range <
+                # QUEUE_RTR_ITEMS_SIZE_MAX' failed).
                 while not (quorum := await self._reach()):
                     logger.warning("corosync had ended, and has been started again")
         except TimeoutError as error:
@@ -73,7 +73,7 @@ class Members:
                 f"node{self._node}: corosync did not start", hint="see its corosync.log"
             ) from error
         asyncio.get_running_loop().add_reader(quorum.fileno(), self._dispatch, quorum)
-        # Its end is not seen at the connection, which is of datagrams.
+        # The datagram connection does not show corosync's end.
         asyncio.get_running_loop().add_reader(self._corosync, self._lose)
 
     async def _reach(self) -> Quorum | None:
@@ -108,10 +108,11 @@ class Members:
         self._apply()
 
     def _apply(self) -> None:
-        """Tell corosync what it has not been told yet; what it refuses, again at the next view.
+        """Send corosync the pending vote changes; retry refused changes at the next ring.
 
-        It takes nothing by which the votes it sees would be no quorum: while a dead node is still
-        in its ring it cannot expect fewer, nor take our vote before it expects fewer.
+        corosync refuses a change that would leave the visible votes without a quorum. While a dead
+        node is still in the ring, corosync cannot expect fewer votes, and corosync cannot take this
+        node's vote before it expects fewer.
         """
         self._apply_expected()
         if self._claims and self._tell(lambda votes: votes.set_votes(self._node, 1)):

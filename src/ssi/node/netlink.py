@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Netlink, as far as this daemon asks the kernel by it: attributes, one request, its answers."""
+"""The part of netlink that ssid uses: attributes, one request, its answers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _HEAD = struct.Struct("=IHHII")
 _ATTRIBUTE = struct.Struct("=HH")
 _REQUEST, _ACKNOWLEDGE, _DUMP = 1, 4, 0x300
 CREATE, EXCLUSIVE, REPLACE = 0x400, 0x200, 0x100
-"""Flags of what makes something."""
+"""Flags of requests that create an object."""
 _APPEND = 0x800
 """Without this flag nftables puts a new rule before the others."""
 _ERROR, _DONE = 2, 3
@@ -27,7 +27,7 @@ def attribute(kind: int, data: bytes) -> bytes:
 
 
 def nest(kind: int, *attributes: bytes) -> bytes:
-    """Return an attribute that consists of others."""
+    """Return an attribute that consists of other attributes."""
     return attribute(kind | _NESTED, b"".join(attributes))
 
 
@@ -52,7 +52,7 @@ class Netlink:
         self._number = 0
 
     def close(self) -> None:
-        """Close it."""
+        """Close the socket."""
         self._socket.close()
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
@@ -73,7 +73,7 @@ class Netlink:
         list(self._answers(first))
 
     def dump(self, kind: int, body: bytes) -> Iterator[bytes]:
-        """Return all that there is of a kind; raises OSError."""
+        """Return all objects of a kind; raises OSError."""
         return self._ask(kind, body, _DUMP)
 
     def _pack(self, kind: int, body: bytes, flags: int) -> bytes:
@@ -86,7 +86,7 @@ class Netlink:
         return self._answers(self._number)
 
     def _answers(self, first: int) -> Iterator[bytes]:
-        """Yield what is told until the last request is answered; raises OSError."""
+        """Yield the kernel's replies until the last request is answered; raises OSError."""
         while True:
             data, start = self._socket.recv(_ROOM), 0
             while start < len(data):
@@ -94,7 +94,7 @@ class Netlink:
                 told = data[start + _HEAD.size : start + length]
                 start += length + 3 & ~3
                 if number < first:
-                    continue  # of a request that was given up
+                    continue  # a reply to an abandoned request
                 if answer == _ERROR and (error := -int.from_bytes(told[:4], "little", signed=True)):
                     raise OSError(error, os.strerror(error))
                 if answer not in {_ERROR, _DONE}:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A node's own files on the shared root: /cluster/nodeN, which all nodes see.
 
-/sbin/make-userland makes the folder and mounts its parts where they belong. What need not be done
-before the node is up is done here.
+/sbin/make-userland makes the folder and mounts its parts where they belong. This module does the
+work that can wait until the node is up.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from ssi.node.cluster import Cluster
 
 logger = logging.getLogger(__name__)
 
-# In the userland: the names of groups are those of the root. -x: what is mounted in /dev (pts, shm)
-# is no device node. These files only tell of the devices: /cluster is mounted nodev.
+# The script runs in the userland, for the root's group names. -x: the mounts in /dev (pts, shm) are
+# not device nodes. The copies only list the devices: /cluster is mounted nodev.
 TIDY = """\
 cd "/cluster/node$1" || exit
 chgrp utmp run/utmp && chmod 664 run/utmp
@@ -27,7 +27,7 @@ for old in /cluster/shm.* /cluster/sysv.*; do case $old in *".$2") ;; *) rm -rf 
 
 
 async def tidy(cluster: Cluster) -> None:
-    """List this node's devices in /cluster/nodeN/dev, and remove what its last /run had."""
+    """List this node's devices in /cluster/nodeN/dev, and remove the previous boot's /run."""
     state = await cluster.wait_known()
     argv = ["/bin/sh", "-c", TIDY, "sh", str(cluster.node), state.view.life]
     try:

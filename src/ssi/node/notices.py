@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""File-change notices between nodes: inotify hears of what other nodes do to files of the root.
+"""File-change notices between nodes: inotify reports other nodes' changes to files of the root.
 
 The kernel (image/kernel/patches/fsnotify-elsewhere.patch) tells which inodes processes of this node
 watch, and events for nodes that watch them. This daemon carries both to the other nodes and reads
@@ -47,7 +47,7 @@ class _Kind(enum.IntEnum):
     WATCHES = 0
     """Inodes that processes of the sender watch: all other nodes must know them."""
     EVENTS = 1
-    """What processes of the sender did to files that the receiver watches."""
+    """Actions of the sender's processes on files that the receiver watches."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class _Records:
 
 
 class Notices:
-    """Those that this node sends and gets."""
+    """The notices that this node sends and receives."""
 
     def __init__(self, cluster: Cluster, asking: Asking, ics: Ics) -> None:
         self._cluster = cluster
@@ -71,7 +71,7 @@ class Notices:
         self._tasks = Tasks()
         self._mounted = asyncio.Event()
         self._taken: dict[int, int] = {}
-        """The number of the last events from each node: a question may be asked twice."""
+        """The number of the last events from each node: a request may arrive twice."""
         ics.serve("notices", self._answer)
 
     async def run(self) -> None:
@@ -88,14 +88,14 @@ class Notices:
         try:
             await asyncio.get_running_loop().create_future()
         finally:
-            # The node leaves. What its processes do until they have ended is still told, but nobody
+            # The node leaves. ssid still reports the changes of its last processes, but no process
             # here watches any more, and an open root could not be unmounted.
             self._mounted.clear()
 
-    # -- what happens here -----------------------------------------------------------------------
+    # -- local changes -----------------------------------------------------------------------------
 
     def _read(self) -> None:
-        # The kernel gives the next records for a node when the last ones are done.
+        # The kernel gives the next records for a node when the previous records are done.
         try:
             read = os.read(self._fd, LARGEST)
         except BlockingIOError:
@@ -107,12 +107,12 @@ class Notices:
         nodes = self._asking.others if records.kind is _Kind.WATCHES else [records.node]
         data = wire.put_bytes(records.data)
         body = {"kind": records.kind.value, "number": records.number, "data": data}
-        # An error does not keep them, or later records would never go out.
+        # A node's error does not leave the records pending, or later records would never go out.
         await self._asking.ask_all(nodes, "notices", body)
         done = _HEAD.pack(records.number, records.kind, records.node, -1, 0)
         fcntl.ioctl(self._fd, _DONE, done)
 
-    # -- what happens elsewhere ------------------------------------------------------------------
+    # -- changes on other nodes --------------------------------------------------------------------
 
     async def _answer(self, call: Call) -> Message:
         kind = _Kind(wire.get_int(call.body, "kind", 0, len(_Kind) - 1))
@@ -137,7 +137,7 @@ class Notices:
             raise SsiError(f"{DEVICE}: {error}") from error
 
     def _hear_change(self, before: State, now: State) -> None:
-        """Forget what dead nodes watched, and tell new ones what is watched here."""
+        """Forget the watches of dead nodes, and send this node's watches to new nodes."""
         if before.view is now.view:
             return
         lives = {(node, now.view.boot_of(node)) for node in now.view.alive}
@@ -148,7 +148,7 @@ class Notices:
         if lives - lived:
             fcntl.ioctl(self._fd, _AGAIN)
         if any(before.view.state_of(node) is not NodeState.GOINGDOWN for node, _ in lived - lives):
-            # A node that crashed may not have told what it did last.
+            # A node that crashed may not have reported its last changes.
             self._tasks.spawn(self._tell_missed())
 
     async def _tell_missed(self) -> None:
@@ -163,7 +163,7 @@ class Notices:
 def _before_daemon(state: State) -> State:
     """Return a state before `state` in which nodes that have died lately were alive.
 
-    They may have died while this node had no daemon.
+    These nodes may have died while this node had no daemon.
     """
     nodes = {
         node: dataclasses.replace(known, state=NodeState.UP)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who is at the other end of a Unix socket, as the kernel knows it."""
+"""The process at the other end of a Unix socket, according to the kernel."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import socket
 import struct
 
 SO_PEERGROUPS = 59
-"""Of the kernel's asm-generic/socket.h; Python's socket module does not know it."""
+"""From the kernel's asm-generic/socket.h; Python's socket module lacks the constant."""
 
 NGROUPS_MAX = 65536
 
@@ -22,7 +22,7 @@ _FEW = 64
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Peer:
-    """A process, and whose it was when it connected."""
+    """A process, and its credentials at the time of connect()."""
 
     pid: int
     uid: int
@@ -31,7 +31,7 @@ class Peer:
 
 
 def read_peer(connection: socket.socket) -> Peer:
-    """Return who has connected."""
+    """Return the process that has connected."""
     data = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     pid, uid, gid = _CREDENTIALS.unpack(data)
     return Peer(pid, uid, gid, _read_groups(connection))

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's range of PIDs: what people start has a number that no other node gives.
+"""This node's range of PIDs: a user's process has a number that no other node gives.
 
-A PID is ``node << 15 | local``. The kernel counts on from the last one it gave, and after the
-highest it begins again with the first of our range (pid-first.patch). While a process of another
-node gets its PID here the highest is another one, and the kernel may leave the range: this daemon
-sets it back. A node begins anywhere in its range: after a reboot, numbers from before may still be
-those of processes elsewhere. Kernel threads and the ramdisk's daemons, with what they start, have
-low numbers, and belong to the node alone.
+A PID is ``node << 15 | local``. The kernel counts on from the last PID, and wraps from the highest
+PID to the first of this node's range (pid-first.patch). While a process of another node gets its
+PID here, pid_max is raised and the kernel may leave the range: ssid sets the counter back. A node
+begins anywhere in its range: after a reboot, processes elsewhere may still have earlier numbers.
+Kernel threads, the ramdisk's daemons and their children have low numbers, and belong to the node
+alone.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ LAST = Path("/proc/sys/kernel/ns_last_pid")
 HIGHEST = Path("/proc/sys/kernel/pid_max")
 FIRST = Path("/proc/sys/kernel/pid_first")
 NODE = Path("/proc/sys/kernel/node")
-"""What /proc/PID/where says (proc-where.patch)."""
+"""The number that /proc/PID/where shows (proc-where.patch)."""
 
 MOST = 1 << 22
 
 LOOK_S = 0.25
 SPARE = 8192
-"""So many may be given between two looks."""
+"""The kernel may give this many PIDs between two checks."""
 
 
 def first_pid(node: int) -> int:
@@ -44,29 +44,29 @@ def first_pid(node: int) -> int:
 
 
 def origin_of(pid: int) -> int:
-    """Return the node whose range `pid` is from; 0 for what belongs to each node alone."""
+    """Return the node whose range `pid` is from; 0 for a PID that belongs to each node alone."""
     return pid >> BITS
 
 
 def claim_range(node: int) -> None:
     """Have this kernel give PIDs of `node` from now on."""
     highest = first_pid(node) + RANGE
-    if NODE.exists():  # a kernel without the patch has none
+    if NODE.exists():  # a kernel without the patch lacks the file
         NODE.write_text(f"{node}\n")
     if int(HIGHEST.read_text()) != highest:
         HIGHEST.write_text(f"{highest}\n")
         LAST.write_text(f"{first_pid(node) + secrets.randbelow(RANGE - 2 * SPARE)}\n")
-    if FIRST.exists():  # later: below the highest, or nobody could fork
+    if FIRST.exists():  # set last: pid_first must be below pid_max, or no process could fork
         FIRST.write_text(f"{first_pid(node)}\n")
 
 
 _wishes = 0
-"""So many want a PID that may be of a higher node."""
+"""The number of callers that want a PID which may be of a higher node."""
 
 
 @contextlib.contextmanager
 def any_pid(node: int, pid: int) -> Iterator[None]:
-    """Have this kernel let somebody have `pid`, of whichever range, as long as this lasts."""
+    """Let this kernel give `pid`, of any range, while the context lasts."""
     global _wishes  # noqa: PLW0603
     if pid < first_pid(node) + RANGE:
         yield
@@ -82,12 +82,12 @@ def any_pid(node: int, pid: int) -> Iterator[None]:
 
 
 async def keep_range(node: int) -> None:
-    """Set the kernel back before it leaves the range, until cancelled."""
+    """Set the kernel's PID counter back before it leaves the range, until cancelled."""
     limit = first_pid(node) + RANGE - SPARE
-    # A daemon that was killed may have left it open.
+    # An ssid that was killed may have left pid_max raised.
     HIGHEST.write_text(f"{first_pid(node) + RANGE}\n")
     while True:
-        await asyncio.sleep(LOOK_S)  # nothing tells of it
+        await asyncio.sleep(LOOK_S)  # no event reports the counter
         last = int(read_text(LAST))
         if last >= limit or last < first_pid(node):
             logger.info("PIDs begin again: the last was %d", last)

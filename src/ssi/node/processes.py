@@ -24,7 +24,7 @@ _NOT_EXECUTED = 0x40
 _KILLED = 1 << (signal.SIGKILL - 1)
 
 MAX_BEGUN = 2**34 - 1
-"""Of what start_of() returns: five years."""
+"""The largest result of start_of(): five years."""
 
 
 def start_process(
@@ -33,11 +33,11 @@ def start_process(
 ) -> int:  # fmt: skip
     """Start `argv` in a session of its own, its output in a log; return its PID.
 
-    It is given `fds` by their numbers. Light on purpose (no subprocess, no asyncio): corosync is
-    started while these load.
+    The process inherits `fds` under their numbers. This function uses neither subprocess nor
+    asyncio: corosync starts while these modules load.
     """
-    # It returns when the program has been read, and the root may stand still until this daemon has
-    # had a dead node fenced: what is on the root is begun by a program of the ramdisk.
+    # posix_spawn returns when the program has been read, and the root may block until ssid has had
+    # a dead node fenced. So a program of the ramdisk executes programs of the root.
     if argv[0].startswith(ON_ROOT):
         argv = ["busybox", "env", *argv]
     log = os.open(log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
@@ -50,7 +50,7 @@ def start_process(
                 (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
                 (os.POSIX_SPAWN_DUP2, log, 1),
                 (os.POSIX_SPAWN_DUP2, log, 2),
-                # To itself: it is not closed by the exec.
+                # dup2 onto itself keeps a descriptor open across the exec.
                 *((os.POSIX_SPAWN_DUP2, fd, fd) for fd in fds),
             ],
             setsid=True,
@@ -60,7 +60,7 @@ def start_process(
 
 
 def reap(pid: int) -> None:
-    """Have the kernel forget a process that has ended, if it is a child of this one."""
+    """Reap a process that has ended, if the process is a child of ssid."""
     with contextlib.suppress(ChildProcessError):
         os.waitpid(pid, os.WNOHANG)
 
@@ -68,7 +68,7 @@ def reap(pid: int) -> None:
 def find_process(name: str) -> int:
     """Return the PID of the ramdisk's process called `name`, or 0.
 
-    One in another mount namespace is a user's and only bears the name.
+    A process in another mount namespace is a user's and only bears the name.
     """
     own = os.readlink("/proc/self/ns/mnt")
     for entry in os.listdir("/proc"):
@@ -79,7 +79,7 @@ def find_process(name: str) -> int:
             if found and os.readlink(f"/proc/{entry}/ns/mnt") == own:
                 return int(entry)
         except OSError:
-            continue  # it has just ended
+            continue  # the process has just ended
     return 0
 
 
@@ -115,7 +115,7 @@ def is_ending(pid: int) -> bool:
 
 
 def is_fork(pid: int) -> bool:
-    """Tell whether a process still runs its parent's program: it may be about to begin its own."""
+    """Tell whether a process still runs its parent's program: an exec may be about to follow."""
     try:
         return bool(int(read_stat(pid)[_FLAGS]) & _NOT_EXECUTED)
     except OSError:
@@ -123,7 +123,7 @@ def is_fork(pid: int) -> bool:
 
 
 def start_of(pid: int) -> int:
-    """Return when process `pid` began, in ticks since boot: with the PID it names one process."""
+    """Return when process `pid` began, in ticks since boot: PID and time identify a process."""
     return int(read_stat(pid)[START])
 
 

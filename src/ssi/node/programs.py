@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Programs that run: their files are not written to, on whichever node.
+"""Running programs: no node may write to their files.
 
 A kernel knows which programs it runs itself, and answers ETXTBSY. When a process here opens an
 executable file for writing, the kernel asks this daemon about the other nodes
@@ -25,7 +25,7 @@ _MAGIC = b"\x7fELF"
 
 
 class Programs:
-    """Those of all nodes."""
+    """The running programs of all nodes."""
 
     def __init__(self, asking: Asking, ics: Ics, device: Device) -> None:
         self._asking = asking
@@ -44,7 +44,7 @@ class Programs:
 
 
 def _is_program(name: str) -> bool:
-    """Tell whether the kernel keeps a file as it is while it runs: a script's it does not."""
+    """Tell whether the kernel protects a file from writes while it runs: not so for a script."""
     with contextlib.suppress(OSError), open_name(name) as file:
         return os.pread(file, len(_MAGIC), 0) == _MAGIC
     return False
@@ -60,7 +60,7 @@ def _runs(name: str) -> bool:
             return False
         raise
     for pid in filter(str.isdigit, os.listdir("/proc")):
-        with contextlib.suppress(OSError):  # it has ended, or is a kernel thread
+        with contextlib.suppress(OSError):  # the process has ended, or is a kernel thread
             if os.path.samestat(os.stat(f"/proc/{pid}/exe"), wanted):  # noqa: PTH116 - quickly
                 return True
     return False

@@ -59,7 +59,7 @@ class Connection:
             raise CorosyncError(" ".join([function, *numbers]), status)
 
     def is_taken(self, name: str, *arguments: object) -> bool:
-        """Do the same; return False if corosync is busy: try again."""
+        """Call one of the service's functions; return False if corosync is busy: try again."""
         try:
             self.call(name, *arguments)
         except CorosyncError as error:
@@ -73,7 +73,7 @@ class Connection:
         return self._fd
 
     def dispatch(self) -> None:
-        """Call back for what has come; raise CorosyncError when corosync is gone."""
+        """Run the callbacks for pending events; raise CorosyncError when corosync is gone."""
         self.is_taken("dispatch", CS_DISPATCH_ALL)
 
 
@@ -102,7 +102,7 @@ class Quorum(Connection):
         self._on_view(RingView(ring=ring, quorate=bool(quorate), members=numbers))
 
     def track(self) -> None:
-        """Ask for the present view and every later one."""
+        """Subscribe to the present ring and every later ring."""
         self.call("trackstart", CS_TRACK_CURRENT_AND_CHANGES)
 
 
@@ -113,9 +113,9 @@ class Votes(Connection):
         super().__init__("votequorum", 8, None)
 
     def set_votes(self, node: int, votes: int) -> None:
-        """Give `node` so many votes."""
+        """Set the number of votes of `node`."""
         self.call("setvotes", node, votes)
 
     def set_expected(self, votes: int) -> None:
-        """Expect so many votes in the whole cluster; half of them and one more are a quorum."""
+        """Set the votes expected in the whole cluster; more than half of them are a quorum."""
         self.call("setexpected", votes)

@@ -22,7 +22,7 @@ GFS2 = Path("/sys/fs/gfs2")
 
 META = Path("/run/ssi/meta")
 JOURNAL_MIB = 32
-"""The least that gfs2_jadd makes: with 8 it says "bad journal size" and exits 0."""
+"""The smallest journal of gfs2_jadd: with 8, gfs2_jadd says "bad journal size" and exits 0."""
 
 MS_NOATIME = 1024
 
@@ -32,9 +32,9 @@ LOOP_CLR_FD = 0x4C01
 VM = Path("/proc/sys/vm")
 SMALL = 4 * 1024**3
 MAY_WAIT = {"dirty_background_ratio": 40, "dirty_ratio": 60}
-"""Percents of a small node's memory that may wait to be written to the root. Mapped memory is part
-of that (/dev/shm): above the kernel's 10 it is written, and each of its pages faults anew, all the
-time. Where there is more memory they are enough."""
+"""Percents of a small node's memory that may wait to be written to the root. Mapped memory
+(/dev/shm) counts too: above the default of 10 the kernel keeps writing that memory, and each page
+keeps faulting. The defaults are enough for a node with more memory."""
 
 
 def is_mounted(path: Path = SYSROOT) -> bool:
@@ -44,7 +44,7 @@ def is_mounted(path: Path = SYSROOT) -> bool:
 
 
 async def run(*argv: str) -> None:
-    """Run `argv` of the ramdisk; raise SsiError with what it said when it fails."""
+    """Run `argv` of the ramdisk; on failure, raise SsiError with the command's output."""
     process = await asyncio.create_subprocess_exec(
         *argv, stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
@@ -63,7 +63,7 @@ def _mount(device: str) -> None:
     # mount(2) itself, as no command tells EUSERS from other failures.
     libc = ctypes.CDLL(None, use_errno=True)
     number = errno.EINTR
-    # A signal of this daemon's ends the wait for the others' locks.
+    # A signal to ssid interrupts the wait for other nodes' locks.
     while number == errno.EINTR:
         if libc.mount(device.encode(), os.fsencode(SYSROOT), b"gfs2", MS_NOATIME, b"acl") == 0:
             return
@@ -93,7 +93,7 @@ def _count_journals() -> int:
 
 
 async def add_journals(wanted: int) -> None:
-    """See to it that the mounted root has `wanted` journals at least."""
+    """Ensure that the mounted root has at least `wanted` journals."""
     META.mkdir(exist_ok=True)
     await run("mount", "-t", "gfs2meta", os.fspath(SYSROOT), os.fspath(META))
     try:
@@ -107,7 +107,7 @@ async def add_journals(wanted: int) -> None:
 async def enter_userland(node: int, life: str) -> None:
     """Make the userland's namespace, in which SYSROOT is the root; once a boot.
 
-    `life` names this life of the cluster: what is in /dev/shm lives as long.
+    `life` names this life of the cluster: the files in /dev/shm last as long.
     """
     if is_mounted(USERLAND):
         return
@@ -124,7 +124,7 @@ def userland_argv(argv: list[str]) -> list[str]:
 
 
 def _release_loops() -> None:
-    """Take the files of the root from loop devices that somebody has set up and left."""
+    """Detach the files of the root from loop devices that users have left behind."""
     for backed in BLOCKS.glob("loop*/loop/backing_file"):
         device = os.open(f"/dev/{backed.parts[-3]}", os.O_RDONLY | os.O_CLOEXEC)
         try:

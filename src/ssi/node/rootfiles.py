@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What files of the root are called among the nodes: by their handles, which no rename changes."""
+"""Nodes name files of the root by their file handles, which no rename changes."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ def read_name(data: bytes) -> str:
 
 
 def pack_name(name: str) -> bytes:
-    """Return what read_name reads."""
+    """Return a name in the form that read_name reads."""
     kind, *words = (int(word, 16) for word in check_name(Table.FIFO, name).split("-"))
     return _NAME.pack(kind, len(words), *words, *([0] * (8 - len(words))))
 
 
 @contextlib.contextmanager
 def open_root() -> Iterator[int]:
-    """Have a descriptor of the root meanwhile."""
+    """Yield a descriptor of the root."""
     root = os.open(SYSROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield root
@@ -44,7 +44,7 @@ def open_root() -> Iterator[int]:
 
 @contextlib.contextmanager
 def open_name(name: str) -> Iterator[int]:
-    """Have a descriptor of a file of the root meanwhile, by its handle; raises OSError."""
+    """Yield a descriptor of a file of the root, by its file handle; raises OSError."""
     packed = pack_name(name)
     kind, words = struct.unpack_from("=II", packed)
     handle = struct.pack("=Ii", words * 4, kind) + packed[8:]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """This node's log lines in files on the shared root, where all nodes can read them.
 
-This daemon must never wait for the root, so a process of the userland writes them. It gets them
-through a pipe, and what that does not take is left out.
+ssid must never wait for the root, so a process of the userland writes the lines. ssid sends the
+lines through a pipe, and drops lines that the pipe does not take.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ssi.common.logline import LogLine
 from ssi.node.root import userland_argv
 
 LIMIT = 1 << 20
-"""Bytes of a file, after which it is begun anew; the last one is kept as NAME.log.1."""
+"""Bytes after which a file is rotated; the previous file is kept as NAME.log.1."""
 
 KEPT = 500
 """Lines that wait for the process, or for the root, at most."""
@@ -25,9 +25,9 @@ KEPT = 500
 PIPE = 256 * 1024
 AGAIN_S = 1.0
 
-# One process for all files. busybox: each recipe's root has it, and its awk does not wait until a
-# buffer is full. A boot begins new files, so a crash's last lines are in the ones before.
-# The program comes by a descriptor, so that a list of processes has one short line.
+# One process writes all files. Each recipe's root has busybox, whose awk does not wait until a
+# buffer is full. A boot begins new files, so a crash's last lines are in the previous files. The
+# program comes by a descriptor, so that a list of processes has one short line.
 WRITER = """\
 cd /var/log/cluster || exit
 [ -z "$2" ] || for log in *.log; do [ -s "$log" ] && mv "$log" "$log.1"; done
@@ -51,14 +51,14 @@ class RootLog:
     """An outlet of the node's log that writes to /var/log/cluster on the root."""
 
     def __init__(self, *, begin: bool = True) -> None:
-        """With `begin`, as at a boot, the files begin anew."""
+        """With `begin`, as at a boot, the writer rotates the files."""
         self._begin = begin
         self._waiting: collections.deque[bytes] = collections.deque()
         self._pipe = -1
         self._left_out = 0
 
     def __call__(self, line: LogLine) -> None:
-        """Write `line` as soon as the pipe takes it; leave it out if too many wait already."""
+        """Write `line` as soon as the pipe has room; drop `line` if too many lines are pending."""
         if len(self._waiting) >= KEPT:
             self._left_out += 1
             return
@@ -73,7 +73,7 @@ class RootLog:
             self._write()
 
     def _write(self) -> None:
-        """Write what the pipe takes; more when it has room again."""
+        """Write lines until the pipe is full; continue when the pipe has room again."""
         if self._pipe < 0:
             return
         loop = asyncio.get_running_loop()
@@ -84,12 +84,12 @@ class RootLog:
         except BlockingIOError:
             loop.add_writer(self._pipe, self._write)
         except BrokenPipeError:
-            loop.remove_writer(self._pipe)  # the next process gets it
+            loop.remove_writer(self._pipe)  # the next writer gets the line
         else:
             loop.remove_writer(self._pipe)
 
     async def run(self) -> None:
-        """Keep the process running, until cancelled."""
+        """Keep the writer process running, until cancelled."""
         while True:
             await self._run_once()
             await asyncio.sleep(AGAIN_S)

@@ -53,19 +53,19 @@ def _split(network: str) -> tuple[int, bytes, int]:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Rule:
-    """Says in which table a way is looked up; the lowest preference comes first."""
+    """Says in which table a route is looked up; the lowest preference comes first."""
 
     preference: int
     table: int
     is_ipv6: bool
     source: str = ""
     target: str = ""
-    """Of what this node itself sends."""
+    """Matches packets that this node itself sends."""
     mark: int = 0
-    """Of what has this mark."""
+    """Matches packets that have this mark."""
 
     def pack(self) -> bytes:
-        """Return it as a message."""
+        """Return the rule as a message."""
         lengths = (8 * len(pack(end)) if end else 0 for end in (self.target, self.source))
         family = socket.AF_INET6 if self.is_ipv6 else socket.AF_INET
         return (
@@ -79,7 +79,10 @@ class Rule:
 
 
 class Routes:
-    """What changes them; it raises OSError. What is there already, or gone, is no error."""
+    """Changes addresses, routes and rules; raises OSError.
+
+    Adding an existing entry, or deleting a missing entry, is not an error.
+    """
 
     def __init__(self) -> None:
         self._line = Netlink(socket.NETLINK_ROUTE)
@@ -111,18 +114,18 @@ class Routes:
 
     def _describe(self, address: str, device: str) -> bytes:
         family, packed, length = _split(address)
-        # Others have it, too.
+        # Other nodes have the address too.
         head = _ADDRESS.pack(family, length, _UNCHECKED, _ANYWHERE, socket.if_nametoindex(device))
         return head + attribute(_OWN, packed) + attribute(_AT, packed)
 
     def add_address(self, address: str, device: str) -> None:
-        """Have an interface have an address, from which no program connects unasked."""
+        """Add an address to an interface; no program connects from the address by default."""
         # IPv4 takes the first address of an interface anyway.
         times = attribute(_TIMES, _NOT_PREFERRED) if is_ipv6(address) else b""
         self._add(_NEW_ADDRESS, self._describe(address, device), times)
 
     def delete_address(self, address: str, device: str) -> None:
-        """Have it have that no more."""
+        """Remove an address from an interface."""
         self._delete(_DELETE_ADDRESS, self._describe(address, device))
 
     # -- routes --------------------------------------------------------------------------------
@@ -131,7 +134,7 @@ class Routes:
         self, network: str, device: str, table: int, *, source: str = "", gateway: str = "",
         here: bool = False,
     ) -> None:  # fmt: skip
-        """Have a table lead to `network` by an interface; `here`: that is this node itself."""
+        """Set a table's route to `network` by an interface; `here`: the route is to this node."""
         family, packed, length = _split(network)
         kind, scope = (_OF_NODE, _HERE) if here else (_UNICAST, _ANYWHERE if gateway else _ON_LINK)
         self._add(
@@ -145,13 +148,13 @@ class Routes:
         )  # fmt: skip
 
     def delete_route(self, network: str, table: int) -> None:
-        """Have a table lead there no more."""
+        """Remove a table's route to `network`."""
         family, packed, length = _split(network)
         head = _ROUTE.pack(family, length, 0, 0, _NAMED, 0, _WHEREVER, 0, 0)
         self._delete(_DELETE_ROUTE, head, _number(_TABLE, table), attribute(_TARGET, packed))
 
     def set_neighbour(self, address: str, mac: str, device: str) -> None:
-        """Have it known for good where an address is."""
+        """Add a permanent neighbour entry for an address."""
         index = socket.if_nametoindex(device)
         self._add(
             _NEW_NEIGHBOUR, _NEIGHBOUR.pack(_family(address), index, _PERMANENT, 0, 0),
@@ -163,11 +166,11 @@ class Routes:
     # -- rules ---------------------------------------------------------------------------------
 
     def add_rule(self, rule: Rule) -> None:
-        """Have a rule."""
+        """Add a rule."""
         self._add(_NEW_RULE, rule.pack())
 
     def delete_rule(self, rule: Rule) -> None:
-        """Have it no more."""
+        """Delete a rule."""
         self._delete(_DELETE_RULE, rule.pack())
 
     def defer_local(self, *, ipv6: bool) -> None:

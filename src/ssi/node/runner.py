@@ -25,7 +25,7 @@ STDIN_WINDOW = frames.MAX_FRAME
 
 
 def put_request(body: Message, request: bytes) -> list[Message]:
-    """Put a request into the body of a call; return the parts in which the rest of it follows."""
+    """Put a request into the body of a call; return the parts that carry the request's rest."""
     first, *rest = (
         {"request": put_bytes(request[start : start + CHUNK])}
         for start in range(0, len(request), CHUNK)
@@ -46,18 +46,18 @@ async def receive_request(call: Call) -> frames.Call:
 
 
 class Runner:
-    """Runs them."""
+    """Runs the commands."""
 
     def __init__(self, launcher: Launcher) -> None:
         self._launcher = launcher
         self._running = 0
 
     def register(self, ics: Ics) -> None:
-        """Have other nodes ask for it."""
+        """Serve the run requests of other nodes."""
         ics.serve(NAME, self.run)
 
     async def run(self, call: Call) -> Message:
-        """Run one command to its end; answer its status. Cancelled, it hangs up on it."""
+        """Run one command to its end; answer its status. Cancellation hangs up on the command."""
         if not is_mounted(USERLAND):
             raise SsiError("the root is not mounted yet")
         uid, gid = (get_int(call.body, key, 0, MAX_ID) for key in ("uid", "gid"))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the kernel command line tells a node: who it is, and of which cluster."""
+"""A node's settings from the kernel command line: its number and its cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ssi.common.nodes import parse_node
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Settings:
-    """A node's wishes; read once at its start."""
+    """A node's settings; read once at its start."""
 
     node: int
     cluster: str = "ssi"
@@ -26,11 +26,11 @@ class Settings:
     console: str = "tty0"
     interface: str = "vec0"
     address: str = CLUSTER_ADDRESS
-    """The cluster's; several have commas between them."""
+    """The cluster addresses, separated by commas."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The cluster's, each for itself."""
+        """The cluster addresses, one by one."""
         return tuple(self.address.split(","))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What a cluster has only one of, beside processes: each part's service on this node."""
+"""This node's services for cluster-wide objects other than processes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ssi.node.unix.service import UnixSockets
 
 
 class Shared:
-    """All of them."""
+    """All services for cluster-wide objects."""
 
     def __init__(self, cluster: Cluster, ics: Ics, launcher: Launcher, space: ProcessSpace) -> None:
         devices = Devices(
@@ -41,7 +41,7 @@ class Shared:
         )
 
     async def run(self) -> None:
-        """Take part in all, once the root is mounted, until cancelled."""
+        """Run all services, once the root is mounted, until cancelled."""
         async with asyncio.TaskGroup() as group:
             for part in self._parts:
                 group.create_task(part.run())

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Files that are read or written whole, in as few system calls as that takes.
 
-open() of Python makes four more, to find out what it has opened: a fifth of a millisecond on a
-virtual node. A move reads a hundred files, and `ps` two of each process.
+Python's open() makes four more calls to examine the file: a fifth of a millisecond on a virtual
+node. A move reads a hundred files, and `ps` two of each process.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _PAGE = 4096
 
 
 def read_bytes(path: str | os.PathLike[str]) -> bytes:
-    """Return what is in a file; raises OSError."""
+    """Return the contents of a file; raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         data = os.read(fd, _AT_ONCE)
@@ -31,7 +31,7 @@ def read_bytes(path: str | os.PathLike[str]) -> bytes:
 def read_record(path: str | os.PathLike[str]) -> str:
     """Return a file of /proc that the kernel writes in one piece, as all of one process.
 
-    Raises OSError. Of others a read returns a part.
+    Raises OSError. For other files the single read returns only a part.
     """
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -41,12 +41,12 @@ def read_record(path: str | os.PathLike[str]) -> str:
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
-    """Return the text in a file; what is no UTF-8 is replaced. Raises OSError."""
+    """Return the text in a file, with invalid UTF-8 replaced. Raises OSError."""
     return read_bytes(path).decode(errors="replace")
 
 
 def write_bytes(path: str | os.PathLike[str], data: bytes, flags: int = os.O_TRUNC) -> None:
-    """Have a file hold that and nothing else; O_EXCL as flag: a new one. Raises OSError."""
+    """Write `data` as a file's whole contents; with O_EXCL the file must be new. Raises OSError."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | flags, _MODE)
     try:
         with memoryview(data) as view:
@@ -58,14 +58,14 @@ def write_bytes(path: str | os.PathLike[str], data: bytes, flags: int = os.O_TRU
 
 
 def read_line(path: str | os.PathLike[str]) -> str:
-    """Return what `keep_line` has kept; raises OSError."""
+    """Return the line that `keep_line` has written; raises OSError."""
     return read_text(path).partition("\n")[0]
 
 
 def keep_line(path: str | os.PathLike[str], line: bytes) -> None:
-    """Have a file begin with this line, whatever else is in it; raises OSError.
+    """Write `line` at the start of a file, where old bytes may follow; raises OSError.
 
-    A writer that is killed has kept this one or the one before: the kernel copies a page in one go.
+    A killed writer leaves this line or the previous line: the kernel copies a page in one go.
     """
     if len(line) > _PAGE:
         replace_file(path, line)
@@ -80,7 +80,7 @@ def forget_file(path: str) -> None:
 
 
 def replace_file(path: str | os.PathLike[str], data: bytes) -> None:
-    """Replace what a file holds; a reader gets the old text or the new one whole.
+    """Replace a file's contents; a reader gets the whole old text or the whole new text.
 
     Raises OSError.
     """

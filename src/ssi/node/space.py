@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The one process space, as this node takes part in it."""
+"""This node's part in the one process space."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ from ssi.node.state.view import NodeState
 logger = logging.getLogger(__name__)
 
 KNOWN_S = 5.0
-"""A node that comes up waits no longer for the others to name its former processes."""
+"""How long a booting node waits for the other nodes to name its former processes."""
 
 
 class ProcessSpace:
-    """Its parts, which know each other."""
+    """The components of the process space, wired to each other."""
 
     def __init__(self, settings: Settings, cluster: Cluster, ics: Ics, launcher: Launcher) -> None:
         self.asking = Asking(cluster, ics)
@@ -83,9 +83,9 @@ class ProcessSpace:
         self._known = asyncio.Event()
 
     async def open(self, group: asyncio.TaskGroup) -> None:
-        """Take part, now that the root is mounted, until `group` ends.
+        """Take part in the process space, now that the root is mounted, until `group` ends.
 
-        Returns when this node knows all processes that have a PID of it: now programs may run.
+        Returns when this node knows all processes with a PID of its range: now programs may run.
         """
         group.create_task(self.launcher.run())
         group.create_task(self._run())
@@ -112,10 +112,10 @@ class ProcessSpace:
             self._known.set()
 
     async def _find_former(self) -> None:
-        """Hear from the others which processes they have of a former life of this node."""
+        """Ask the other nodes which processes they have from an earlier boot of this node."""
         view = (await self._cluster.wait_known()).view
         async with asyncio.TaskGroup() as group:
-            # One that is coming up has none, and may be waiting for this node.
+            # A node that is coming up has no such process, and may be waiting for this node.
             for node in view.alive - {self._cluster.node}:
                 if view.state_of(node) is not NodeState.COMINGUP:
                     group.create_task(self.ghosts.hold(node))

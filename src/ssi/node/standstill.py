@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""If this daemon stands still, what each of its threads is doing is said on the node's console.
+"""If ssid hangs, faulthandler prints each thread's traceback on the node's console.
 
-A log would not do: nobody carries it then. The usual reason is a call that waits for the root, in
-the one thread that must not.
+A log would not do: a hung ssid forwards no log lines. The usual reason is a call that waits for the
+root in the event loop's thread.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ STILL_S = 20.0
 
 
 async def watch(path: str = CONSOLE, within_s: float = STILL_S) -> None:
-    """Have that said whenever the loop has not turned for so long; until cancelled."""
+    """Print the tracebacks whenever the loop has not turned for `within_s`; until cancelled."""
     console = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC)
     try:
         while True:

@@ -22,14 +22,14 @@ class Input:
     """The standard input of a command."""
 
     def __init__(self, fd: int, reader: int = -1) -> None:
-        """`reader` is the other end, if the command's own is not the only one."""
+        """`reader` is ssid's copy of the pipe's read end, if ssid keeps a copy."""
         os.set_blocking(fd, False)
         self._fd = fd
         self._reader = reader
         self._written = 0
 
     async def write(self, data: bytes) -> None:
-        """Write `data` as fast as it is taken; nowhere if nobody reads any more."""
+        """Write `data` as fast as the command reads; discard `data` if no reader is left."""
         left = memoryview(data)
         while left and self._fd >= 0:
             try:
@@ -43,20 +43,20 @@ class Input:
 
     @property
     def taken(self) -> int:
-        """How many bytes the command has read; those that wait for it in a pipe are not."""
+        """How many bytes the command has read; bytes that wait in a pipe do not count."""
         waiting = array.array("i", [0])
         if self._reader >= 0:
             fcntl.ioctl(self._reader, termios.FIONREAD, waiting)
         return self._written - waiting[0]
 
     def end(self) -> None:
-        """Nothing more comes."""
+        """End the input."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def close(self) -> None:
-        """Close all that is left of it."""
+        """Close the input's remaining descriptors."""
         self.end()
         if self._reader >= 0:
             os.close(self._reader)
@@ -74,9 +74,9 @@ class Output:
         self._ended = False
 
     def end(self) -> None:
-        """The command has exited: send what it has left in the pipe and no more.
+        """Send only the bytes that are left in the pipe, as the command has exited.
 
-        Not until end of file: something it put in the background may hold the pipe for hours.
+        End of file may come late: a background child of the command may hold the pipe for hours.
         """
         self._ended = True
         self._wake.set()
@@ -89,7 +89,7 @@ class Output:
                 return os.read(self._fd, self._chunk)
             except BlockingIOError:
                 pass
-            except OSError:  # a terminal that nobody has open any more
+            except OSError:  # a terminal that no process has open any more
                 return b""
             if self._ended:
                 return b""
@@ -101,7 +101,7 @@ class Output:
                 loop.remove_reader(self._fd)
 
     def close(self) -> None:
-        """Close it."""
+        """Close the output."""
         os.close(self._fd)
 
 
@@ -110,14 +110,14 @@ class Streams:
     """Both ends of a command's standard streams."""
 
     theirs: Sequence[int]
-    """The command's descriptors from 0 on, closed as soon as it has them."""
+    """The command's descriptors from 0 on; ssid closes its copies once the command has started."""
     stdin: Input
     outputs: Mapping[str, Output]
     terminal: int = -1
 
     def resize(self, rows: int, columns: int) -> None:
-        """Give the terminal, if it is one, a size; its foreground hears of it."""
-        with contextlib.suppress(OSError):  # it has been hung up
+        """Resize the terminal, if there is a terminal; its foreground group gets SIGWINCH."""
+        with contextlib.suppress(OSError):  # the terminal has been hung up
             termios.tcsetwinsize(self.terminal, (rows, columns))
 
     def close_theirs(self) -> None:
@@ -133,7 +133,7 @@ class Streams:
 
 
 def make_pipes(*, chunk: int = CHUNK, counted: bool = False) -> Streams:
-    """Return three pipes; `counted` if it matters how much of its input the command has read."""
+    """Return three pipes; with `counted`, track how much input the command has read."""
     (their_input, our_input), *outputs = (os.pipe2(os.O_CLOEXEC) for _ in range(3))
     reader = fcntl.fcntl(their_input, fcntl.F_DUPFD_CLOEXEC, 0) if counted else -1
     return Streams(

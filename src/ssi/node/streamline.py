@@ -17,13 +17,13 @@ logger = logging.getLogger(__name__)
 
 READ_BYTES = 64 * 1024
 READS = 16
-"""So often the line is read before others of the daemon have their turn; it gives 4 KB at most."""
+"""Reads of the line before ssid's other tasks have their turn; a read gives 4 KB at most."""
 
 Hearer = Callable[[Packet], None]
 
 
 class StreamLine:
-    """Hands out packets of the host, and sends it some."""
+    """Dispatches packets from the host, and sends packets to the host."""
 
     def __init__(self, path: str, host: HostLine) -> None:
         self._host = host
@@ -32,9 +32,9 @@ class StreamLine:
         self._sending = asyncio.Lock()
         self._tasks: set[asyncio.Task[None]] = set()
         self.hear: Hearer = lambda _packet: None
-        """Called with each packet; it must not block."""
+        """Called with each packet; the callback must not block."""
         self.on_begin: Callable[[], None] = lambda: None
-        """Called when the line begins anew: the host has given up all commands."""
+        """Called when the line is reset: the host has given up all commands."""
         host.hear("streams-again", lambda _: self._begin_again())
 
     def begin(self) -> None:
@@ -67,7 +67,7 @@ class StreamLine:
                 self.hear(packet)
 
     def post(self, data: bytes) -> None:
-        """Send something small without waiting."""
+        """Send a few bytes without waiting."""
         task = asyncio.get_running_loop().create_task(self.send(data))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

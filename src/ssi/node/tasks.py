@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Work that goes on by itself."""
+"""Background tasks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Have `work` done, and as much of it at once as need not wait: often all."""
+    """Start `work`, and run it at once up to its first wait: often to its end."""
     loop = asyncio.get_running_loop()
     if sys.version_info >= (3, 12):
         return asyncio.Task(work, loop=loop, eager_start=True)
@@ -20,13 +20,13 @@ def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
 
 
 class Tasks:
-    """Tasks that nobody waits for: the event loop alone would let them be collected."""
+    """Tasks that no caller awaits: the event loop alone would let them be collected."""
 
     def __init__(self) -> None:
         self._all: set[asyncio.Task[Any]] = set()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Have `work` done."""
+        """Run `work` in the background."""
         task = asyncio.get_running_loop().create_task(work)
         self._keep(task)
         return task
@@ -36,11 +36,11 @@ class Tasks:
         task.add_done_callback(self._all.discard)
 
     async def wait(self) -> None:
-        """Wait until all are done, whatever came of them."""
+        """Wait until all tasks are done, successfully or not."""
         await asyncio.gather(*self._all, return_exceptions=True)
 
     async def finish(self, work: Coroutine[Any, Any, T]) -> T:
-        """Have `work` done to its end, even if the caller is cancelled meanwhile."""
+        """Run `work` to its end, even if the caller is cancelled meanwhile."""
         task = begin(work)
         if task.done():
             return task.result()

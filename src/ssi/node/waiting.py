@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Waiting: for descriptors, their close, and what announces nothing, as kernel files."""
+"""Waiting for descriptors, their close, and conditions without an event, such as kernel files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ STEP_S = 0.02
 
 
 async def wait_until(true: Callable[[], bool], *, within_s: float, step_s: float = STEP_S) -> bool:
-    """Look until `true()` holds; False if the time is up first."""
+    """Poll until `true()` holds; False if the time is up first."""
     try:
         async with asyncio.timeout(within_s):
             while not true():  # noqa: ASYNC110 - there is no event
@@ -26,7 +26,7 @@ async def wait_until(true: Callable[[], bool], *, within_s: float, step_s: float
 
 
 async def wait_readable(fd: int) -> None:
-    """Wait until there is something to be read: of a process's descriptor, its end."""
+    """Wait until `fd` is readable: for a pidfd, until the process has ended."""
     ready = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.add_reader(fd, ready.set)
@@ -37,7 +37,7 @@ async def wait_readable(fd: int) -> None:
 
 
 async def wait_writable(fd: int) -> None:
-    """Wait until there is room for more."""
+    """Wait until `fd` is writable."""
     ready = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.add_writer(fd, ready.set)
@@ -48,14 +48,14 @@ async def wait_writable(fd: int) -> None:
 
 
 async def close_by_thread(fd: int) -> None:
-    """Close it where waiting harms nobody; it is closed even if who waits for that is cancelled."""
-    # What to_thread() has not begun yet would be taken back by a cancellation.
+    """Close `fd` in a thread, where blocking is harmless, even if the caller is cancelled."""
+    # A cancellation would drop a call that to_thread() has not started yet.
     loop = asyncio.get_running_loop()
     await asyncio.shield(loop.run_in_executor(None, os.close, fd))
 
 
 async def by_own_thread(work: Callable[[], T]) -> T:
-    """Return what `work` returns. It may wait for the root, and then keeps no other thread busy."""
+    """Run `work` in its own thread, so that a wait for the root keeps no other thread busy."""
     executor = ThreadPoolExecutor(1)
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, work)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Tells everybody who has a terminal on this node.
+"""Writes a message to all users who have a terminal on this node.
 
-Terminals are found by who runs on them: trixie's wall(1) asks systemd-logind, which no node has.
+ssid finds terminals by their processes: trixie's wall(1) asks systemd-logind, which no node has.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PTS = range(136, 144)
 
 
 def _find_devices() -> set[int]:
-    """Return the device numbers of the terminals on which something of the userland runs."""
+    """Return the device numbers of the terminals on which processes of the userland run."""
     devices = set()
     for pid in list_userland():
         with contextlib.suppress(OSError):
@@ -35,7 +35,7 @@ def _find_path(device: int) -> Path | None:
 
 
 def wall(node: str, text: str) -> None:
-    """Write `text` to each terminal; what one does not take at once is lost."""
+    """Write `text` to each terminal; bytes that a terminal does not take at once are lost."""
     when = time.strftime("%H:%M:%S", time.gmtime())
     message = f"\a\n\nBroadcast message from root@{node} ({when} UTC):\n\n{text}\n\n"
     for device in _find_devices():

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this node does when its root's file system has given up.
+"""ssid ends this node when the root's file system has given up.
 
-After an error of the disk GFS2 withdraws: all that is done on the root fails here from then on, and
-the node would stay a member, vote, and have locks that others wait for. So the node has to end.
+After an error of the disk GFS2 withdraws: every operation on the root fails here from then on. The
+node would stay a member, vote, and hold locks that other nodes wait for. So the node has to end.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from ssi.node.smallfiles import read_text
 
 _KOBJECT_UEVENT = 15  # linux/netlink.h
 _OF_KERNEL = 1
-"""The group in which the kernel itself tells of its objects."""
+"""The netlink group for the kernel's own uevents."""
 
 OFFLINE = b"offline@/fs/gfs2/"
 WHY = "the file system of its root has given up after an error of the disk"
 
 
 async def watch(host: HostLine) -> None:
-    """Wait until GFS2 withdraws, and have this node ended."""
+    """Wait until GFS2 withdraws, and switch this node off."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _KOBJECT_UEVENT) as events:
         events.bind((0, _OF_KERNEL))
         events.setblocking(False)
-        # It may have happened before this daemon was started.
+        # GFS2 may have withdrawn before this ssid started.
         while not _has_withdrawn():
             await _wait_offline(events)
     give_up(host, WHY)
@@ -40,7 +40,7 @@ async def _wait_offline(events: socket.socket) -> None:
     while True:
         try:
             event = await loop.sock_recv(events, 8192)
-        except OSError:  # more has happened than was kept for us
+        except OSError:  # the socket's buffer has overflowed
             return
         if event.startswith(OFFLINE):
             return
@@ -48,7 +48,7 @@ async def _wait_offline(events: socket.socket) -> None:
 
 def _has_withdrawn() -> bool:
     for path in GFS2.glob("*/withdraw"):
-        with contextlib.suppress(OSError):  # it is just being unmounted
+        with contextlib.suppress(OSError):  # the root is just being unmounted
             if read_text(path).strip() == "1":
                 return True
     return False

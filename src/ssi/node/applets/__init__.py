@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What answers the programs of the userland: see ssi.node.local."""
+"""The applets, which answer the programs of the userland: see ssi.node.local."""

@@ -17,7 +17,7 @@ from ssi.node.local import Applet, LocalServer, Output, Request
 from ssi.node.state.view import Transition, View
 
 MAX_DIGITS = 19
-"""As many as surely fit into 64 bits."""
+"""As many digits as surely fit into 64 bits."""
 
 
 def render_record(fields: Iterable[tuple[str, object]]) -> str:
@@ -34,7 +34,7 @@ def _of_transition(transition: Transition) -> list[tuple[str, object]]:
 
 
 def _of_node(view: View, node: int) -> list[tuple[str, object]]:
-    # Its last transition repeats the node's number, and means the same.
+    # The last transition repeats the key "node", with the same meaning.
     last = view.last_of(node)
     return [
         ("node", node), ("state", view.state_of(node)),
@@ -52,7 +52,7 @@ def _take_words(request: Request, *names: str) -> tuple[str, ...]:
 
 
 def _telling(tell: Callable[..., str], names: Sequence[str]) -> Applet:
-    """Return the applet that writes what `tell` makes of its words."""
+    """Return an applet that passes its words to `tell` and writes the result."""
 
     async def run(request: Request, output: Output) -> int:
         await output.write(tell(*_take_words(request, *names)))
@@ -68,7 +68,7 @@ def _parse_number(text: str) -> int:
 
 
 WHICH: dict[str, tuple[int, Callable[[int, int], bool]]] = {
-    # Of those whose number is right, the first (0) or the last (-1).
+    # The first (0) or the last (-1) of the transitions whose number matches.
     "this": (0, lambda number, given: number == given),
     "next": (0, lambda number, given: number > given),
     "prev": (-1, lambda number, given: number < given),
@@ -81,12 +81,12 @@ class Api:
     """The applets named api-..."""
 
     def __init__(self, name: str, cluster: Cluster) -> None:
-        """`name` is the cluster's."""
+        """`name` is the cluster's name."""
         self._name = name
         self._cluster = cluster
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by these."""
+        """Register the applets with `server`."""
         for name, tell, *words in (
             ("api-cluster", self.tell_cluster),
             ("api-membership", self.tell_membership),
@@ -104,7 +104,7 @@ class Api:
         return self._cluster.state.view
 
     def tell_cluster(self) -> str:
-        """Tell what there is once."""
+        """Tell the facts about the cluster as a whole."""
         view = self._view
         return render_record([
             ("name", self._name), ("node", self._cluster.node), ("max_nodes", MAX_NODE),
@@ -112,7 +112,7 @@ class Api:
         ])  # fmt: skip
 
     def tell_membership(self) -> str:
-        """Tell who is a member and who is up."""
+        """Tell which nodes are members and which are up."""
         view = self._view
         return render_record([
             ("transition", view.last), ("view", view.number),
@@ -129,19 +129,19 @@ class Api:
         return "".join(render_record(_of_node(view, node)) for node in sorted(view.nodes))
 
     def tell_transition(self, after: str) -> str:
-        """Tell the next simple transition after one, if there is any."""
+        """Tell the next simple transition after number `after`, if there is any."""
         found = self._since(_parse_number(after), simple=True)
         return render_record(_of_transition(found[0])) if found else ""
 
     def _since(self, after: int, *, simple: bool) -> list[Transition]:
-        """Return the transitions behind one, or only those that are simple."""
+        """Return the transitions after number `after`; with `simple` only simple transitions."""
         return [
             each for each in self._view.transitions
             if each.number > after and (each.is_simple or not simple)
         ]  # fmt: skip
 
     def tell_detailed_transition(self, which: str, given: str) -> str:
-        """Tell any transition, seen from one, if there is any."""
+        """Tell the transition that `which` selects relative to number `given`, if there is any."""
         number = _parse_number(given)
         if which not in WHICH:
             raise UsageError(f"{which!r} is none of {', '.join(WHICH)}")
@@ -156,7 +156,7 @@ class Api:
         return 0
 
     async def events(self, request: Request, output: Output) -> int:
-        """Tell each simple transition after one; with `all`, each. Ends when the caller goes."""
+        """Tell the simple transitions after SINCE, or `all` transitions, until the caller goes."""
         since, kind = _take_words(request, "SINCE", "KIND")
         if kind not in {"simple", "all"}:
             raise UsageError(f"{kind!r} is none of simple, all")
@@ -170,5 +170,5 @@ class Api:
             news = self._since(seen, simple=kind == "simple")
             seen = self._view.last
             for transition in news:
-                # One write, so one frame: cluster_events_read reads one and keeps nothing.
+                # One write, so one frame: cluster_events_read reads a frame and keeps nothing.
                 await output.write(render_record(_of_transition(transition)))

@@ -13,7 +13,7 @@ from ssi.node.local import Applet, Output, Request
 
 
 class _Help(Exception):
-    """Help was asked for, and is this."""
+    """The caller asked for help; the argument is the help text."""
 
 
 def _formatter(prog: str) -> argparse.HelpFormatter:
@@ -22,10 +22,10 @@ def _formatter(prog: str) -> argparse.HelpFormatter:
 
 
 class Parser(argparse.ArgumentParser):
-    """Parses an applet's words; raises UsageError for wrong ones."""
+    """Parses an applet's words; raises UsageError for wrong words."""
 
     def __init__(self, name: str, description: str, *, json: bool = False) -> None:
-        """With `json` there is an option for it."""
+        """With `json` the parser has the option --json."""
         super().__init__(
             prog=name, description=description, formatter_class=_formatter, allow_abbrev=False,
             conflict_handler="resolve",  # shutdown -h is older than help
@@ -42,7 +42,7 @@ class Parser(argparse.ArgumentParser):
         raise _Help(self.format_help())
 
     def _print_message(self, message: str, file: object = None) -> None:
-        """Print nothing: what would be is in what `exit` raises."""
+        """Print nothing: the exception that `exit` raises carries the text."""
 
 
 async def parse(parser: Parser, request: Request, output: Output) -> Any | None:  # noqa: ANN401
@@ -55,19 +55,19 @@ async def parse(parser: Parser, request: Request, output: Output) -> Any | None:
 
 
 def parse_pid(text: str) -> int:
-    """Return the PID that `text` is, or raise UsageError."""
+    """Return the PID in `text`, or raise UsageError."""
     if not (text.isascii() and text.isdigit() and len(text) <= 7 and int(text)):
         raise UsageError(f"{text!r} is no PID")
     return int(text)
 
 
 Command = Callable[[argparse.Namespace, Request, Output], Awaitable[int]]
-"""Does what the parsed words say; returns the exit status."""
+"""Runs a command with its parsed words; returns the exit status."""
 
 
 def parsed(make: Callable[[], Parser], command: Command) -> Applet:
-    """Return the applet that gives `command` its words, parsed by what `make` returns."""
-    # Made once: that takes a node longer than all the rest of an answer.
+    """Return the applet that gives `command` its words, parsed by the parser from `make`."""
+    # Cached: a node takes longer to build a parser than for all the rest of an answer.
     make = functools.cache(make)
 
     async def run(request: Request, output: Output) -> int:

@@ -18,7 +18,7 @@ class Fastnode:
         self._loads = loads
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applet with `server`."""
         server.serve("fastnode", parsed(_parser, self.run))
 
     async def run(self, words: Namespace, _: Request, output: Output) -> int:

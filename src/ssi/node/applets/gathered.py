@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What many nodes write, for one reader: folded, line by line, or as JSON."""
+"""The output of many nodes, for one reader: folded, line by line, or as JSON."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from ssi.node.local import Output
 
 NODE_MOST = 1024 * 1024
 ALL_MOST = 8 * NODE_MOST
-"""Bytes that are kept, of one node and of all: this is a node's memory."""
+"""Bytes that are kept, of one node and of all nodes: the output takes this node's memory."""
 
 LONGEST_LINE = 16 * 1024
-"""A longer one is broken."""
+"""A longer line is split."""
 
 FAILED = 255
 """The status of a node where the command did not come to its end."""
@@ -25,14 +25,14 @@ FAILED = 255
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Outcome:
-    """How the command ended on a node; `trouble` is why it did not."""
+    """How the command ended on a node; `trouble` says why the command did not finish."""
 
     status: int
     trouble: str = ""
 
 
 class Reader(Protocol):
-    """What is done with the output."""
+    """A consumer of the output."""
 
     async def take(self, node: int, name: str, data: bytes) -> None:
         """Take bytes that `node` has written to the output called `name`."""
@@ -76,14 +76,14 @@ class Live:
         await self._write(node, name, lines.feed(data))
 
     async def end(self, outcomes: Mapping[int, Outcome]) -> None:
-        """Write what is left, and how it ended."""
+        """Write the remaining lines, and the outcomes."""
         for (node, name), lines in sorted(self._lines.items()):
             await self._write(node, name, lines.end())
         await self._output.error(render_outcomes(outcomes))
 
     async def _write(self, node: int, name: str, lines: list[bytes]) -> None:
         text = b"".join(b"node%d: %b" % (node, line) for line in lines)
-        async with self._writing:  # what is long goes in pieces, and another's would come between
+        async with self._writing:  # long text goes in pieces; another node's must not come between
             await (self._output.error if name == "stderr" else self._output.write)(text)
 
 
@@ -97,7 +97,7 @@ class Folded:
         self._too_much: set[int] = set()
 
     async def take(self, node: int, name: str, data: bytes) -> None:
-        """Keep it, or write it if it is too much."""
+        """Keep the output, or write it at once if there is too much."""
         if name == "stderr" or node in self._too_much:
             await self._live.take(node, name, data)
             return
@@ -111,7 +111,7 @@ class Folded:
             await self._live.take(node, name, bytes(kept))
 
     async def end(self, outcomes: Mapping[int, Outcome]) -> None:
-        """Write what was kept."""
+        """Write the kept output."""
         for nodes, text in fold(self._kept):
             await self._output.write(f"{nodes}:\n".encode() + text)
         await self._live.end(outcomes)
@@ -127,7 +127,7 @@ class Json:
         self._cut: set[int] = set()
 
     async def take(self, node: int, name: str, data: bytes) -> None:
-        """Keep it as long as there is room."""
+        """Keep the output as long as there is room."""
         kept = self._kept.setdefault((node, name), bytearray())
         room = max(0, min(NODE_MOST - len(kept), ALL_MOST - self._size))
         if len(data) > room:
@@ -136,7 +136,7 @@ class Json:
         self._size += min(len(data), room)
 
     async def end(self, outcomes: Mapping[int, Outcome]) -> None:
-        """Write all."""
+        """Write the list."""
         rows = [
             {
                 "node": node, "status": outcome.status, "error": outcome.trouble or None,
@@ -152,7 +152,7 @@ class Json:
 
 
 def fold(texts: Mapping[int, bytes | bytearray]) -> list[tuple[str, bytes]]:
-    """Return the different texts, each with the nodes it is of and a line's end; not empty ones."""
+    """Return the distinct non-empty texts, each with its nodes and a final newline."""
     nodes: dict[bytes, list[int]] = {}
     for node, text in sorted(texts.items()):
         if text:
@@ -169,7 +169,7 @@ def name_nodes(nodes: list[int]) -> str:
 
 
 def render_outcomes(outcomes: Mapping[int, Outcome]) -> str:
-    """Return lines about those that did not end well."""
+    """Return lines about the nodes where the command failed."""
     nodes: dict[int, list[int]] = {}
     lines = []
     for node, outcome in sorted(outcomes.items()):

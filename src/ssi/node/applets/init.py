@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""shutdown, poweroff, halt, reboot, telinit, runlevel: what a person tells the cluster's init."""
+"""shutdown, poweroff, halt, reboot, telinit, runlevel: the commands for the cluster's init."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class InitApplets:
         self._cluster = cluster
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by these."""
+        """Register the applets with `server`."""
         server.serve("shutdown", parsed(_shutdown_parser, self.shutdown))
         for name in How:
             server.serve(name, parsed(functools.partial(_now_parser, name), self.go_down))
@@ -92,7 +92,7 @@ class InitApplets:
         )  # fmt: skip
 
     async def shut_node_down(self, words: Namespace, request: Request, _: Output) -> int:
-        """Have one node leave in order; return when it has."""
+        """Shut one node down in order; return when the node has left."""
         check_root(request.uid, "shut a node down")
         node = parse_node(words.node)
         view = self._view

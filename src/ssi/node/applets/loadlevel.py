@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""loadlevel, loads: whether work spreads over the nodes, how much each has, and why."""
+"""loadlevel, loads: whether work spreads over the nodes, each node's load, and the reasons."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Loadlevel:
         self._leveller = leveller
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applets with `server`."""
         server.serve("loadlevel", parsed(_level_parser, self.level))
         server.serve("loads", parsed(_loads_parser, self.tell_loads))
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""migrate: move processes to another node, pin them, or say what keeps them."""
+"""migrate: move processes to another node, pin them, or list their obstacles."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ class Migrate:
         self._members = members
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applets with `server`."""
         server.serve("migrate", parsed(_parser, self.run))
         server.serve("api-members", self._tell_members)
 
     async def run(self, options: Namespace, request: Request, output: Output) -> int:
-        """Move one process after the other; each that stays is told, and the rest go on."""
+        """Move one process after the other; report each process that stays, and continue."""
         caller = read_caller(request.pid)
         words = [options.node, *options.pid] if options.instead else options.pid
         numbers = list(map(parse_pid, words))
@@ -60,10 +60,10 @@ class Migrate:
         self, kind: Kind | None, number: int, act: Callable[[int], Awaitable[int]],
         request: Request, output: Output,
     ) -> int:  # fmt: skip
-        """Do it with a process, or with all of a group or session; return 1 if it fails for one."""
+        """Apply `act` to a process, or to a whole group or session; return 1 on any failure."""
         pids: Sequence[int] = [number]
         if kind:
-            # Not with the command that asks for it.
+            # Skip the calling command.
             pids = [pid for pid in await self._members.find(kind, number) if pid != request.pid]
         if not pids:
             await output.error(f"migrate: there is no {kind} {number}\n")
@@ -73,7 +73,7 @@ class Migrate:
                 failed |= await act(pid)
             except SsiError as error:
                 if kind and isinstance(error, CannotMove) and error.number == errno.ESRCH:
-                    continue  # it has ended meanwhile
+                    continue  # the process has ended meanwhile
                 failed = 1
                 await output.error(f"migrate: {error}\n")
         return failed
@@ -93,7 +93,7 @@ class Migrate:
         return 1 if found else 0
 
     async def _tell_members(self, request: Request, output: Output) -> int:
-        """Write who is in a group or session, for libraries."""
+        """Write the PIDs of a group or session, for libraries."""
         if len(request.argv) != 3 or request.argv[1] not in _KINDS:
             raise UsageError("api-members group|session NUMBER")
         kind, number = _KINDS[request.argv[1]], parse_pid(request.argv[2])

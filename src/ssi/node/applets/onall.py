@@ -39,7 +39,7 @@ class _Run:
         self._opened = asyncio.Event()
 
     async def follow(self, ics: Ics, body: Message, request: bytes) -> None:
-        """Run it to its end."""
+        """Run the command to its end."""
         try:
             body = dict(body)
             rest = put_request(body, request)
@@ -58,7 +58,7 @@ class _Run:
             self.outcome = Outcome(FAILED, f"node{self.node}: {error}")
         finally:
             self._opened.set()
-            self._credit.add(_ENOUGH)  # nobody need wait for it
+            self._credit.add(_ENOUGH)  # no sender need wait for credit
 
     async def _take(self, part: Message) -> None:
         if "used" in part:
@@ -68,7 +68,7 @@ class _Run:
                 await self._reader.take(self.node, name, get_bytes(part, name))
 
     async def send(self, part: Message, *, size: int = 0) -> None:
-        """Send it standard input of `size` bytes, or a signal."""
+        """Send the command standard input of `size` bytes, or a signal."""
         await self._opened.wait()
         await self._credit.take(size)
         if self._stream:
@@ -93,7 +93,7 @@ async def _send_all(runs: Iterable[_Run], part: Message, *, size: int = 0) -> No
 
 
 def make_command(words: Sequence[str]) -> list[str]:
-    """Return what is run: the words, or a shell for a single one that only a shell understands."""
+    """Return the argv: the words, or a shell for a single word that only a shell understands."""
     if words[:1] == ["--"]:
         words = words[1:]
     if not words:
@@ -111,7 +111,7 @@ class Onall:
         self._cluster = cluster
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applet with `server`."""
         server.serve("onall", parsed(_parser, self.run))
 
     async def run(self, options: argparse.Namespace, request: Request, output: Output) -> int:

@@ -34,14 +34,14 @@ logger = logging.getLogger(__name__)
 
 
 class NotStarted(SsiError):
-    """The command cannot be run there."""
+    """The command cannot be run on the target node."""
 
     code = "not-started"
     exit_status = NOT_EXECUTABLE
 
 
 class NotFound(NotStarted):
-    """There is no such command there."""
+    """The target node has no such command."""
 
     exit_status = NOT_FOUND
 
@@ -60,13 +60,13 @@ class Onnode:
         self._calm = Calm()
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applets with `server`."""
         server.serve("onnode", self.run)
         server.serve("fast", self.run)
         server.serve("place", self.place)
 
     async def run(self, request: Request, output: Output) -> int:
-        """Have the caller become the ghost of its command."""
+        """Make the caller the ghost of its command."""
         options = await parse(_parser(request.name), request, output)
         if options is None:
             return 0
@@ -76,7 +76,7 @@ class Onnode:
         return await self._run(request, output, options, command)
 
     async def place(self, request: Request, output: Output) -> int:
-        """Have a program that somebody below bash-ll executes begin where it is served best."""
+        """Start a program that a process below bash-ll executes on the node that serves it best."""
         if len(request.argv) < 4 or not request.argv[1].isdigit():
             raise UsageError("place INODE PATH WORD...: native/levelled.c calls it")
         inode, program = int(request.argv[1]), list(request.argv[2:])
@@ -97,10 +97,10 @@ class Onnode:
         if kind != Report.HELLO:
             raise ProtocolError(f"a report of kind {kind} before the first")
         hello = parse_hello(data)
-        # One that a daemon before this one knew comes with the same request.
+        # A ghost that an earlier ssid knew comes back with the same request.
         known = self._ghosts.find(request.pid)
         if hello.keeps:
-            # Its command is not to be run again.
+            # The ghost's command must not run again.
             if known := known or self._ghosts.succeed(hello.keeps, request.pid):
                 await self._ghosts.attend(known, request, output)
             return 0
@@ -152,7 +152,7 @@ class Onnode:
         return await asyncio.to_thread(look)
 
     async def _choose(self, options: argparse.Namespace) -> int:
-        """Return the node that is named, or for `fast` the one with the least to do."""
+        """Return the node that is named, or for `fast` the node with the least to do."""
         node: int = options.node if "node" in options else self._leveller.loads.find_least()
         return node
 
@@ -168,7 +168,7 @@ class Onnode:
                         await stream.send(part)
                     return await stream.answer()
             except NodeLost:
-                continue  # its daemon: the next one knows what this one had begun
+                continue  # the node's ssid ended: the next ssid knows of a start under way
             except SsiError as error:
                 raise NotStarted(f"node{ghost.node}: {error}", hint=error.hint) from error
         raise NotStarted(f"node{ghost.node} was lost")
@@ -177,14 +177,14 @@ class Onnode:
 def _check_parent(parent: int, *, named: bool) -> None:
     """Raise NotStarted if a program has lost its parent, and would lead a session elsewhere.
 
-    Who calls `onnode` has asked for that node, and gets it.
+    A caller of `onnode` has asked for a node, and gets that node regardless.
     """
     if named and not origin_of(parent):
         raise NotStarted("its parent has ended")
 
 
 async def _begin_here(request: Request, output: Output, command: list[str], *, pin: bool) -> int:
-    """Have the caller become its command, the last words of its own."""
+    """Make the caller execute its command, which is the last words of its own argv."""
     if pin:
         pin_process(request.pid)
     await output.order(pack_order(Order.HERE, value=len(request.argv) - len(command)))
@@ -192,7 +192,7 @@ async def _begin_here(request: Request, output: Output, command: list[str], *, p
 
 
 def _describe_caller(pid: int, fields: Sequence[str], hello: Hello) -> Message:
-    """Return what the body must be like, given the fields of the caller's stat.
+    """Return the attributes that the body must have, given the fields of the caller's stat.
 
     Raises OSError when the caller has ended.
     """
@@ -219,7 +219,7 @@ AS_HERE = (
 
 
 def _parse_number(text: str) -> int:
-    """Return the number that `text` means; whether there is such a node the cluster knows."""
+    """Return the number in `text`; the view decides later whether that node exists."""
     try:
         return int(text.removeprefix("node"))
     except ValueError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""where_pid: on which node a process runs; api-processes: which are on this one."""
+"""where_pid: on which node a process runs; api-processes: the processes of this node."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from ssi.node.process.table import list_rows
 
 
 class NoProcess(SsiError):
-    """There is none with that PID."""
+    """No process has that PID."""
 
     code = "no-process"
     exit_status = 1
 
 
 class ProcessApplets:
-    """Both."""
+    """The applets where_pid and api-processes."""
 
     def __init__(self, foreign: Foreign, places: Places, launcher: Launcher) -> None:
         self._foreign = foreign
@@ -35,15 +35,15 @@ class ProcessApplets:
         self._launcher = launcher
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applets with `server`."""
         server.serve("where_pid", parsed(_parser, self.where))
         server.serve("api-processes", self.list_here)
 
     async def list_here(self, request: Request, output: Output) -> int:
-        """Print this node's processes, an object a line; not the one that asks.
+        """Print this node's processes except the caller, an object a line.
 
-        Without --all, nor what this daemon has in the userland for itself: the launcher, whose
-        parent may have been an earlier one, and what writes its log.
+        Only --all shows ssid's own helpers in the userland: the launcher, whose parent may have
+        been an earlier ssid, and the log writer.
         """
         everything = request.argv[1:] == ("--all",)
 

@@ -58,7 +58,7 @@ def _key(text: str) -> str:
 
 
 async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause: str) -> None:
-    """Have the node called `node` go to `state`, as user `uid` asks for `cause`."""
+    """Set the node called `node` to `state`, at the request of user `uid`, for `cause`."""
     number = parse_node(node)
     if state not in list(NodeState):
         raise UsageError(f"{state!r} is not a state", hint=f"states are {STATES}")
@@ -74,18 +74,18 @@ async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause:
 
 
 class Query:
-    """The commands that ask and change nothing, and clusternode_setstate, their counterpart."""
+    """The read-only commands, and clusternode_setstate, their counterpart."""
 
     def __init__(
         self, name: str, cluster: Cluster, addresses: Sequence[str] = (CLUSTER_ADDRESS,)
     ) -> None:
-        """`name` is the cluster's, and it has begun with these addresses."""
+        """`name` is the cluster's name; the cluster was started with `addresses`."""
         self._name = name
         self._addresses = addresses
         self._cluster = cluster
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by these."""
+        """Register the applets with `server`."""
         server.serve("cluster", parsed(_cluster_parser, self.cluster))
         server.serve("clusternode_setstate", parsed(_set_parser, self.set_state))
         of_node = ("node",)
@@ -107,7 +107,7 @@ class Query:
             text = "".join(f"{key}: {value}\n" for key, value in details.items())
             return await _emit(output, words, {_key(k): v for k, v in details.items()}, text)
         if words.verbose:
-            # Those that are lost, too.
+            # Lost nodes too.
             rows = [
                 {"node": node, "state": view.state_of(node), "address": node_address(node)}
                 for node in sorted(view.nodes)
@@ -125,7 +125,7 @@ class Query:
         return await _emit(output, words, summary, f"{fold_nodes(members)}\n")
 
     async def _show_addresses(self, words: Namespace, output: Output) -> int:
-        """Show the cluster's addresses, and what is wrong with the file that lists some."""
+        """Show the cluster addresses, and the faults in /etc/cvip.conf."""
         known = self._cluster.state.addresses
         served = known.find_all(self._addresses)
         rows = [{"address": address, "nodes": nodes} for address, nodes in served.items()]

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """clreg: the cluster's registers, small values that all nodes know alike.
 
-What it has changed is known to every living node when it returns, and is while one of them lives.
+Every living node knows a change when clreg returns. The change lasts while one such node lives.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ WITHIN_S = 10.0
 
 
 class NoRegister(SsiError):
-    """There is none of that name."""
+    """No register has that name."""
 
     code = "no-register"
     exit_status = 1
@@ -35,7 +35,7 @@ class RegisterApplet:
         self._cluster = cluster
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applet with `server`."""
         server.serve("clreg", parsed(_parser, self.run))
 
     async def run(self, options: Namespace, request: Request, output: Output) -> int:

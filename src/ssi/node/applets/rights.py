@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Rights: what only root may ask an applet for."""
+"""Rights: the check for requests that only root may make."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """checkpoint and restart: a process into a file, and back.
 
-The file is the caller's own: his command opens it (native/checkpoint.c, native/restart.c), as we
-say by orders, and tells by reports what came of it.
+The file is the caller's own: the calling command opens the file on ssid's orders
+(native/checkpoint.c, native/restart.c), and reports the results.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class SavedApplets:
         self._restarts = restarts
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by them."""
+        """Register the applets with `server`."""
         server.serve("checkpoint", parsed(_checkpoint, self.checkpoint))
         server.serve("restart", parsed(_restart, self.restart))
 
@@ -57,7 +57,7 @@ class SavedApplets:
         return 0
 
     async def restart(self, options: Namespace, request: Request, output: Output) -> int:
-        """Have what was saved go on below the caller."""
+        """Restore a saved process below the caller."""
 
         async def start(pid: int, move: str) -> int:
             await output.order(f"start {pid} {move}".encode())
@@ -76,7 +76,7 @@ class SavedApplets:
 
 
 async def _write(taken: Taken, output: Output) -> None:
-    """Write all of a process to the caller."""
+    """Write a saved process's head and images to the caller."""
     key = await asyncio.to_thread(files.read_key)
     images = await asyncio.to_thread(files.digest_images, taken.folder)
     await output.write(files.render_head(dataclasses.replace(taken.saved, images=images), key))
@@ -87,7 +87,7 @@ async def _write(taken: Taken, output: Output) -> None:
 
 
 async def _order(request: Request, output: Output, words: str) -> None:
-    """Have the caller do something with his file; he says himself why if he cannot."""
+    """Order the caller to act on its file; on failure the caller itself prints the reason."""
     await output.order(os.fsencode(words))
     if failure := await _hear_result(request):
         raise SsiError(f"{words}: {os.strerror(failure)}")
@@ -102,7 +102,7 @@ async def _hear_result(request: Request) -> int:
 
 
 def _caller(request: Request) -> Caller:
-    """Return who asks, as he was when he did."""
+    """Return the caller, with its credentials at the time of the request."""
     return Caller(request.pid, (request.uid,) * 3, (request.gid,) * 3, request.groups)
 
 

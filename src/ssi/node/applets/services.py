@@ -20,7 +20,7 @@ class ServiceApplet:
         self._cluster = cluster
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by it."""
+        """Register the applet with `server`."""
         server.serve("servicenodes", parsed(_parser, self.run))
 
     async def run(self, words: Namespace, request: Request, output: Output) -> int:
@@ -31,7 +31,7 @@ class ServiceApplet:
         if words.name and state:
             line = find_line(state.init.entries, words.name)
             nodes = [n for n in state.view.members if line and line.is_for(n, state.view.init_node)]
-            # One that no line of inittab.ssi names is no affair of the cluster's.
+            # The cluster does not manage a service that no line of inittab.ssi names.
             await output.write(f"{fold_nodes(nodes if line else [self._cluster.node])}\n")
         return 0
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""spawndaemon and keepalive: which programs are kept running, where, and how that goes."""
+"""spawndaemon and keepalive: which programs are kept running, where, and in which state."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ class KeepaliveApplets:
         self._registry = Registry(cluster)
 
     def register(self, server: LocalServer) -> None:
-        """Have `server` answer by them."""
+        """Register the applets with `server`."""
         server.serve("spawndaemon", parsed(_parser, self.spawndaemon))
         server.serve("keepalive", parsed(_keepalive_parser, self.keepalive))
 
     async def keepalive(self, options: argparse.Namespace, request: Request, output: Output) -> int:
-        """Tell whether programs are kept running; begin or stop to do so."""
+        """Show keepalive's status, or start or stop keepalive."""
         if options.action == "status":
             await self._list(output, "keepalive", as_json=options.json)
             return 0
@@ -51,7 +51,7 @@ class KeepaliveApplets:
     async def spawndaemon(
         self, options: argparse.Namespace, request: Request, output: Output
     ) -> int:
-        """Register a program, or do whatever else is asked."""
+        """Register a program, or carry out another requested action."""
         actions = [name for name in ACTIONS if getattr(options, name) not in (None, False)]
         if len(actions) != 1:
             raise UsageError(
@@ -121,7 +121,7 @@ class KeepaliveApplets:
                 await self._registry.drop(numbers, kill=options.k)
 
     async def _find(self, options: argparse.Namespace, *names: str) -> list[int]:
-        """Return the slots that are meant."""
+        """Return the slots that the options select."""
         given = [name for name in names if getattr(options, name) is not None]
         if len(given) != 1:
             raise UsageError(f"-x needs one of -{' -'.join(names)}", hint="spawndaemon --help")
@@ -138,7 +138,7 @@ class KeepaliveApplets:
 def _make_test(
     now: Keepalive, kind: str, value: str | list[str], *, exact: bool
 ) -> Callable[[Slot], bool]:
-    """Return what tells whether a slot is meant."""
+    """Return a predicate that tells whether a slot is selected."""
     if kind == "d":
         path, *args = [value] if isinstance(value, str) else value or [""]
         return lambda slot: (

@@ -23,7 +23,7 @@ class Call:
         self, node: int, name: str, body: Message, sender: Sender, receiver: Receiver
     ) -> None:
         self.node = node
-        """Who asks."""
+        """The calling node."""
         self.name = name
         self.body = body
         self._sender = sender
@@ -34,7 +34,7 @@ class Call:
         return await self._receiver.receive()
 
     async def send(self, body: Mapping[str, object]) -> None:
-        """Send the caller a part; waits while he does not use what he has got."""
+        """Send the caller a part; waits while the caller does not consume earlier parts."""
         await self._sender.send(body)
 
 
@@ -74,7 +74,7 @@ class _Running:
                 self.cancel()
 
     def cancel(self) -> None:
-        """Cancel the handler, once: it may have to wait while it winds up."""
+        """Cancel the handler only once: the handler may have to wait during its cleanup."""
         if self.task and not self._cancelled:
             self._cancelled = True
             self.task.cancel()
@@ -86,7 +86,7 @@ class Answering:
     def __init__(
         self, node: int, outlet: Outlet, handlers: Mapping[str, Handler], group: asyncio.TaskGroup
     ) -> None:
-        """Handlers run in `group`: whoever closes the connection cancels them."""
+        """Handlers run in `group`: the task that closes the connection cancels them."""
         self._node = node
         self._outlet = outlet
         self._handlers = handlers
@@ -104,7 +104,7 @@ class Answering:
             self._running[number].hear(kind, message, size)
         elif number > self._last:
             raise ProtocolError(f"{kind} for call {number}, which has not begun")
-        # Or its handler has ended while this was under way.
+        # Otherwise the call's handler ended while this message was under way.
 
     def _begin(self, number: int, message: Message) -> None:
         name, body = wire.get_text(message, "name"), wire.get_object(message, "body")
@@ -119,7 +119,7 @@ class Answering:
             running.receiver.end()
         call = Call(self._node, name, body, running.sender, running.receiver)
         running.task = self._group.create_task(self._run(number, call))
-        # Not at the end of the coroutine: of one that is cancelled at once nothing is run.
+        # Not at the end of the coroutine: a task that is cancelled at once never runs.
         running.task.add_done_callback(lambda task: self._end(number, task))
 
     async def _run(self, number: int, call: Call) -> bytes:
@@ -145,6 +145,6 @@ class Answering:
             self._outlet.post(task.result())
 
     def end(self) -> None:
-        """The connection is gone: nobody waits for what still runs."""
+        """Cancel the running handlers: the connection is gone, so no caller waits."""
         for running in self._running.values():
             running.cancel()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The calls that we make over one connection."""
+"""The calls that this ssid makes over one connection."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from ssi.common.wire import Message
 from ssi.node.ics.parts import WINDOW, Outlet, Receiver, Sender, render
 
 MAX_CALLS = 4096
-"""Calls over one connection at a time; who wants more waits."""
+"""Calls over one connection at a time; further callers wait."""
 
 MAX_ID = 2**53
 
 
 class Stream:
-    """A call of ours: parts go both ways until its answer comes."""
+    """An outgoing call: parts go both ways until the answer comes."""
 
     def __init__(self, number: int, outlet: Outlet) -> None:
         self.number = number
@@ -26,11 +26,11 @@ class Stream:
         self._sender = Sender(number, outlet)
         self._receiver = Receiver(number, outlet)
         self._answer: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
-        # Nobody may wait for it, and that is no mistake.
+        # An answer that no task awaits is not an error.
         self._answer.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     async def send(self, body: object) -> None:
-        """Send a part; waits while the other side is busy. Behind the answer it goes nowhere."""
+        """Send a part; waits while the peer is busy. A part after the answer is discarded."""
         await self._sender.send(body)
 
     def finish(self) -> None:
@@ -42,17 +42,17 @@ class Stream:
         return await self._receiver.receive()
 
     async def answer(self) -> Message:
-        """Return the answer; raise the SsiError that it is, NodeLost if there will be none."""
+        """Return the answer; raise the peer's SsiError, or NodeLost if no answer will come."""
         return await asyncio.shield(self._answer)
 
     def cancel(self) -> None:
-        """Have the other side end what it does for this call, unless it has."""
+        """Cancel the peer's handler for this call, unless the call has ended."""
         if not self._answer.done():
             self.end(SsiError("the call was cancelled"))
             self._outlet.post(render("cancel", id=self.number))
 
     def hear(self, kind: str, message: Message, size: int) -> None:
-        """Take what the other side says about this call, or raise ProtocolError."""
+        """Handle the peer's message about this call, or raise ProtocolError."""
         if kind == "part":
             body = wire.get_object(message, "body")
             if not self._answer.done():
@@ -69,7 +69,7 @@ class Stream:
             wire.raise_error(message)
             self.end(wire.get_object(message, "body"))
         except ProtocolError as error:
-            # One that came as the answer is none about this connection.
+            # A ProtocolError that came as the answer is not a fault of this connection.
             if "error" not in message or message["error"] != ProtocolError.code:
                 raise
             self.end(error)
@@ -77,7 +77,7 @@ class Stream:
             self.end(error)
 
     def end(self, outcome: Message | SsiError) -> None:
-        """The call has ended so."""
+        """End the call with `outcome`."""
         if self._answer.done():
             return
         if isinstance(outcome, SsiError):
@@ -89,7 +89,7 @@ class Stream:
 
 
 class Asking:
-    """All calls of ours over one connection."""
+    """All outgoing calls over one connection."""
 
     def __init__(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -99,7 +99,7 @@ class Asking:
         self._lost: SsiError | None = None
 
     async def call(self, name: str, body: Mapping[str, object], *, alone: bool = False) -> Stream:
-        """Begin a call; `alone` says that no parts follow. Raises what the connection ended by."""
+        """Begin a call; `alone` says that no parts follow. Raises a lost connection's error."""
         await self._room.acquire()
         if self._lost:
             self._room.release()
@@ -128,7 +128,7 @@ class Asking:
             raise ProtocolError(f"{kind} for call {number}, of which there is none")
         self._streams[number].hear(kind, message, size)
         if kind == "answer":
-            # Not before: while a cancelled call winds up, it still counts on the other side.
+            # Not before: the peer still counts a cancelled call during its cleanup.
             del self._streams[number]
             self._room.release()
 

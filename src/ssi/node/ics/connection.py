@@ -26,7 +26,7 @@ LAST_WORDS_S = 2.0
 MAX_WHY = 400
 
 Take = Callable[[Message, int], None]
-"""Takes a message and its size; raises ProtocolError for one that has no place."""
+"""Takes a message and its size; raises ProtocolError for an unexpected message."""
 
 
 def set_options(connection: socket.socket) -> None:
@@ -85,26 +85,26 @@ class Connection:
             raise
 
     def greet(self, hello: Hello) -> None:
-        """Say who we are."""
+        """Send this node's hello."""
         self.post(wire.encode(hello.message()))
 
     async def hear_hello(self) -> Hello:
-        """Return who is there; raises ProtocolError."""
+        """Return the peer's hello; raises ProtocolError."""
         line = await self._lines.receive()
         if line is None:
             raise ProtocolError("it ended the connection instead of a hello")
         return parse_hello(wire.decode(line))
 
     async def run(self, take: Take, *, answers: bool) -> None:
-        """Hand each message to `take` until the end; raises ProtocolError for a wrong one.
+        """Hand each message to `take` until the end; raises ProtocolError for a wrong message.
 
-        Whoever `answers` reads no more while the other does not read his answers. Whoever asks
-        reads always, or the two could wait for each other.
+        The side that `answers` stops reading while the peer does not read the answers. The calling
+        side always reads, or the two sides could wait for each other.
         """
         await self._lines.run(lambda line: take(wire.decode(line), len(line)), polite=answers)
 
     async def refuse(self, why: object) -> None:
-        """Say why, and close."""
+        """Send the reason for a refusal, and close the connection."""
         self.post(render("refused", why=str(why)[:MAX_WHY]))
         try:
             with contextlib.suppress(TimeoutError):

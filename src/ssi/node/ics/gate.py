@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where other daemons' connections come in: who is no daemon of the cluster gets no further."""
+"""The gate accepts connections, and refuses each peer that is not an ssid of the cluster."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ STRANGERS_EACH = 8
 """Connections whose hello has not come, in all and from one address."""
 
 KNOWN_S = 2.0
-"""Time for the news of a node to reach us: it may come itself first."""
+"""Time for a new node to appear in the view: the node's connection may arrive first."""
 
 AGAIN_S = 0.1
 MANY = 256
@@ -50,7 +50,7 @@ class Gate:
             self._guests[node].drop()
 
     def _complain(self, address: str, text: object) -> None:
-        # A line for each address, as long as those are few.
+        # Each address has its own rate limit, as long as the addresses are few.
         key = address if address in self._complaints or len(self._complaints) < MANY else ""
         self._complaints.setdefault(key, Complaints(logger)).add(f"refused from {address}", text)
 
@@ -62,7 +62,7 @@ class Gate:
                     try:
                         come, (address, port) = await accept(listener)
                     except OSError as error:
-                        # No descriptor or memory is left: those who have some give them back.
+                        # No descriptor or memory is left: wait until some are released.
                         logger.warning("accept: %s", error)
                         await asyncio.sleep(AGAIN_S)
                     else:
@@ -93,7 +93,7 @@ class Gate:
             yield
         finally:
             self._strangers[address] -= 1
-            self._strangers += collections.Counter()  # forgets who has none
+            self._strangers += collections.Counter()  # forgets addresses without connections
 
     def _check_room(self, address: str, port: int) -> None:
         if port not in self._places.sources:
@@ -128,7 +128,7 @@ class Gate:
 
     async def _serve(self, connection: Connection, hello: Hello) -> None:
         """Answer the calls of one node until the connection ends."""
-        self._lose(hello.node)  # its daemon has been restarted
+        self._lose(hello.node)  # the node's ssid has been restarted
         self._guests[hello.node] = connection
         connection.greet(self._known.own)
         try:

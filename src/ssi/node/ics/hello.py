@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The first message each way: who is there, of which cluster, in which life."""
+"""The first message each way: the sender's node, cluster and boot ID."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ MAX_VERSION = 2**31
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Hello:
-    """What a daemon says of itself; `boot` names this life of its node."""
+    """An ssid's identity; `boot` is its node's boot ID."""
 
     cluster: str
     node: int
     boot: str
 
     def message(self) -> Message:
-        """Return it as a message."""
+        """Return the hello as a message."""
         return {"is": "hello", "version": VERSION, **dataclasses.asdict(self)}
 
 

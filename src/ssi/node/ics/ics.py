@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Internode communication: what this daemon serves to the others, and how it asks them."""
+"""Internode communication: the calls that this ssid serves, and the calls that it makes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def answer_ping(_: Call) -> Message:
 
 
 class Ics:
-    """This daemon among the others. A node asks itself by the same rules, without a connection."""
+    """This ssid's ICS endpoint. A node calls itself by the same rules, without a connection."""
 
     def __init__(
         self, node: int, cluster: str, boot: str, *,
@@ -59,11 +59,11 @@ class Ics:
         self._handlers[name] = handler
 
     def set_members(self, view: View) -> None:
-        """The living nodes of `view` may talk; calls to others end."""
+        """Admit the living nodes of `view`; end the calls to other nodes."""
         self._known.set_members(view)
 
     def hear_key(self, message: Message) -> None:
-        """Take the cluster's key from the host; without it there is no talk."""
+        """Take the cluster's key from the host; ICS cannot work without the key."""
         key = get_bytes(message, "key")
         if len(key) != KEY_BYTES:
             raise ProtocolError(f"a key of {len(key)} bytes")
@@ -75,11 +75,11 @@ class Ics:
         await self._key
 
     def sign(self, words: str) -> bytes:
-        """Return what only a node that has the key can make of `words`."""
+        """Return a signature of `words` that only a node with the key can compute."""
         return hmac.digest(self._key.result(), words.encode(), "sha256")
 
     async def run(self) -> None:
-        """Talk to the others until cancelled."""
+        """Talk to the other nodes until cancelled."""
         security = self._secure(await self._key, node_name(self.node))
         async with asyncio.TaskGroup() as group:
             self._own = ask_self(self.node, self._handlers, group)
@@ -105,9 +105,9 @@ class Ics:
     async def ask(
         self, node: int, name: str, body: Mapping[str, object] = NOTHING, *, within_s: float
     ) -> Message:
-        """Return the answer of `node` to a question.
+        """Return the answer of `node` to a request.
 
-        Raises the SsiError it answers with, NodeLost when it dies or cannot be reached, TimedOut.
+        Raises the node's SsiError, NodeLost when the node dies or cannot be reached, or TimedOut.
         """
         try:
             async with asyncio.timeout(within_s), self._calling(node, name, body, alone=True) as it:
@@ -119,7 +119,7 @@ class Ics:
     async def call(
         self, node: int, name: str, body: Mapping[str, object] = NOTHING
     ) -> AsyncIterator[Stream]:
-        """Begin a call in which both sides send parts; who leaves before its answer cancels it.
+        """Begin a call in which both sides send parts; an exit before the answer cancels the call.
 
         Raises NodeLost when `node` cannot be reached.
         """

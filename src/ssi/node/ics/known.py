@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who may talk: the living nodes of the view, each in its present life."""
+"""The nodes that may talk: the living nodes of the view, each in its present boot."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from ssi.node.state.view import View
 
 
 class Known:
-    """The nodes that may talk, and who wants to hear of those that no longer may."""
+    """The nodes that may talk, and the callbacks for nodes that no longer may."""
 
     def __init__(self, own: Hello) -> None:
         self.own = own
         self.changes = Changes()
         self.on_loss: list[Callable[[int], None]] = []
-        """Called with each node that has died or begun a new life."""
+        """Called with each node that has died or rebooted."""
         self._boots: Mapping[int, str] = {}
 
     def set_members(self, view: View) -> None:
-        """These are the living nodes now."""
+        """Take the living nodes from `view`."""
         before, self._boots = self._boots, {n: view.boot_of(n) for n in view.alive}
         for node, boot in before.items():
             if self._boots.get(node) != boot:
@@ -40,7 +40,7 @@ class Known:
             raise NodeLost(f"node{node} is not up", hint="`cluster` shows who is")
 
     def check(self, hello: Hello) -> None:
-        """Raise ProtocolError unless who says `hello` may talk."""
+        """Raise ProtocolError unless the sender of `hello` may talk."""
         if hello.cluster != self.own.cluster:
             raise ProtocolError(
                 f"it is of cluster {hello.cluster!r}, and we of {self.own.cluster!r}"
@@ -51,7 +51,7 @@ class Known:
             raise ProtocolError(f"this life of node{hello.node} is not in the view")
 
     def admits(self, hello: Hello) -> bool:
-        """Tell whether who says `hello` may talk."""
+        """Tell whether the sender of `hello` may talk."""
         try:
             self.check(hello)
         except ProtocolError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Lines over a socket, with TLS or without, from the kernel straight to whoever takes them.
+"""Lines over a socket, with TLS or without, from the kernel straight to their consumer.
 
 asyncio's streams and its TLS take a millisecond for each line in a virtual node, most of it in
 Python; here OpenSSL reads from the socket and writes to it.
@@ -21,7 +21,7 @@ from ssi.node.waiting import wait_readable, wait_writable
 READ_BYTES = 64 * 1024
 
 HIGH_WATER = 2 * MAX_LINE
-"""With more to be sent than that, who is polite waits."""
+"""With more unsent bytes than this, drain() and a polite run() wait."""
 
 Take = Callable[[bytes], None]
 
@@ -31,7 +31,7 @@ _NOT_NOW = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 async def secure(
     connection: socket.socket, context: ssl.SSLContext, *, comes: bool
 ) -> socket.socket:
-    """Return what protects `connection`, which does not block; raises OSError (TLS errors are)."""
+    """Wrap the non-blocking `connection` in TLS; raises OSError, which includes TLS errors."""
     protected = context.wrap_socket(
         connection, server_side=comes, do_handshake_on_connect=False, suppress_ragged_eofs=True
     )
@@ -51,7 +51,7 @@ async def secure(
 
 
 class Lines:
-    """Sends lines, and has those that come taken, one after the other."""
+    """Sends lines, and hands received lines to a consumer, one after the other."""
 
     def __init__(self, connection: socket.socket) -> None:
         """`connection` does not block, and belongs to this object from now on."""
@@ -61,12 +61,12 @@ class Lines:
         self._unsent = bytearray()
         self._received = bytearray()
         self._has_ended = False
-        """Nothing more comes: the other side has ended, or this one."""
+        """No more data comes: the peer or this side has ended the connection."""
 
     # -- sending ---------------------------------------------------------------------------------
 
     def post(self, line: bytes) -> None:
-        """Send a line without waiting; when the connection is gone, nowhere."""
+        """Send a line without waiting; discard the line when the connection is gone."""
         if self._is_closed:
             return
         if not self._unsent:
@@ -77,7 +77,7 @@ class Lines:
             self._unsent += line
 
     def _send(self, data: bytes | memoryview) -> int:
-        """Return how much has been sent. What a dead connection takes is lost."""
+        """Return how many bytes were sent. Bytes for a dead connection are lost."""
         try:
             return self._socket.send(data)
         except _NOT_NOW:
@@ -103,18 +103,18 @@ class Lines:
         return self._socket.fileno() < 0
 
     async def drain(self) -> None:
-        """Wait while much is under way."""
+        """Wait while too many bytes are unsent."""
         if self._is_full:
             await self._changes.wait_for(lambda: not self._is_full)
 
     async def flush(self) -> None:
-        """Wait until all is sent."""
+        """Wait until all bytes are sent."""
         await self._changes.wait_for(lambda: not self._unsent)
 
     # -- receiving -------------------------------------------------------------------------------
 
     def _read(self) -> None:
-        """Take what has come; the socket says nothing of what OpenSSL has read already."""
+        """Read pending bytes; polling the socket does not show bytes that OpenSSL has buffered."""
         try:
             while data := self._socket.recv(READ_BYTES):
                 self._received += data
@@ -127,7 +127,7 @@ class Lines:
         self._has_ended = True
 
     def _next(self) -> bytes | None:
-        """Return the next line that has come whole; raises ProtocolError if it has no end."""
+        """Return the next complete line; raises ProtocolError if the line is too long."""
         end = self._received.find(b"\n") + 1
         if end > MAX_LINE or (not end and len(self._received) >= MAX_LINE):
             raise ProtocolError(f"a line of over {MAX_LINE} bytes")
@@ -138,16 +138,16 @@ class Lines:
         return line
 
     async def receive(self) -> bytes | None:
-        """Return the next line, None at the end; raises ProtocolError. Not while `run` does."""
+        """Return the next line, None at the end; raises ProtocolError. Not during `run`."""
         while (line := self._next()) is None and not self._has_ended:
             await wait_readable(self._socket.fileno())
             self._read()
         return line
 
     async def run(self, take: Take, *, polite: bool) -> None:
-        """Have `take` get each line until the end; raises what it raises, or ProtocolError.
+        """Pass each line to `take` until the end; raises the errors of `take`, or ProtocolError.
 
-        Who is `polite` takes nothing while the other side does not read.
+        With `polite`, `take` gets no lines while the peer does not read.
         """
         failure: list[Exception] = []
 
@@ -180,8 +180,10 @@ class Lines:
     # -- the end ---------------------------------------------------------------------------------
 
     async def finish(self) -> None:
-        """End our side when all is sent, and wait for the other's end: closed before, it might
-        lose what it has not read. Not while `run` does."""
+        """Shut this side down when all bytes are sent, and wait for the peer's end.
+
+        After an earlier close the peer might lose unread bytes. Not during `run`.
+        """
         with contextlib.suppress(OSError):
             await self.flush()
             self._socket.shutdown(socket.SHUT_WR)
@@ -191,7 +193,7 @@ class Lines:
                 self._read()
 
     def close(self) -> None:
-        """Close at once; what has not been sent is lost."""
+        """Close the socket at once; unsent bytes are lost."""
         if self._is_closed:
             return
         self._loop.remove_reader(self._socket)

@@ -13,7 +13,7 @@ from ssi.node.ics.asking import Asking
 
 
 class _Short:
-    """An outlet to somebody in this process."""
+    """An outlet to a receiver in this process."""
 
     def __init__(self) -> None:
         self.take: Callable[[Message, int], None] | None = None
@@ -27,11 +27,11 @@ class _Short:
         self.take(wire.decode(line), len(line))
 
     async def drain(self) -> None:
-        """Nothing is ever under way for long."""
+        """Return at once: no line is under way for long."""
 
 
 def ask_self(node: int, handlers: Mapping[str, Handler], group: asyncio.TaskGroup) -> Asking:
-    """Return what calls the `handlers` of this `node`."""
+    """Return an Asking that calls the `handlers` of this `node`."""
     there, back = _Short(), _Short()
     asking = Asking(there)
     there.take = Answering(node, back, handlers, group).hear

@@ -22,7 +22,7 @@ class Outlet(Protocol):
     """Where lines go."""
 
     def post(self, line: bytes) -> None:
-        """Send `line` without waiting; when the connection is gone, nowhere."""
+        """Send `line` without waiting; discard `line` when the connection is gone."""
 
     async def drain(self) -> None:
         """Wait while too much is under way."""
@@ -47,7 +47,7 @@ class Sender:
         self._ended = False
 
     async def send(self, body: object) -> None:
-        """Send a part; waits while the other side does not use what it has got."""
+        """Send a part; waits while the peer does not consume earlier parts."""
         line = render("part", id=self._number, body=body)
         await self._credit.take(len(line))
         if not self._ended:
@@ -69,7 +69,7 @@ class Sender:
             self._outlet.post(render("finish", id=self._number))
 
     def end(self) -> None:
-        """Whoever still sends need not wait: nobody is interested any more."""
+        """Release the waiting senders: no receiver wants their parts any more."""
         self._ended = True
         self._credit.add(_FOREVER)
 

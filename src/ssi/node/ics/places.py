@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where the daemons listen, and from where they come."""
+"""The addresses and ports on which the ssids listen, and from which they connect."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from collections.abc import Callable
 from ssi.common.addresses import node_address
 
 PORT = 329
-"""IANA has given it to nobody. Below 1024, so that no user of a node listens there while its daemon
-starts anew, and below 512, so that no client that takes one of the reserved ports does."""
+"""IANA has not assigned this port. Below 1024, so that no user of a node listens there while ssid
+restarts, and below 512, so that no client takes the port as one of the reserved ports."""
 
 RESERVED = range(512, 1024)
-"""Only root may take these. Connections come from them, so that no user can use up our room."""
+"""Only root may bind these ports. The ssids connect from them, so that no user can use up the
+gate's connections."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Who has the cluster's key may talk: TLS 1.3 with it as pre-shared secret, no certificates."""
+"""A node needs the cluster's key to talk: TLS 1.3 with a pre-shared key, no certificates."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ KEY_BYTES = 32
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Security:
-    """How connections are protected, those that come and those we open; None: not at all."""
+    """The TLS contexts of incoming and of outgoing connections; None: no protection."""
 
     come: ssl.SSLContext | None = None
     open: ssl.SSLContext | None = None
 
 
 def make_security(key: bytes, name: str) -> Security:
-    """Return what protects connections by `key`, for a node called `name`. Needs Python 3.13."""
+    """Return the TLS contexts for `key` and a node called `name`. Needs Python 3.13."""
     if sys.version_info >= (3, 13):
         come = _make_context(ssl.PROTOCOL_TLS_SERVER)
         come.set_psk_server_callback(lambda _: key, None)
         come.num_tickets = 0  # each connection proves the key anew
         opening = _make_context(ssl.PROTOCOL_TLS_CLIENT)
         opening.set_psk_client_callback(lambda _: (name, key))
-        # Nobody's certificate is trusted: whoever shows one instead of the key is refused.
+        # No certificate is trusted: a peer that shows a certificate instead of the key is refused.
         opening.check_hostname = False
         opening.verify_mode = ssl.CERT_REQUIRED
         return Security(come, opening)

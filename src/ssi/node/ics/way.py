@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The way to one other node: a connection that is opened when somebody has a call to make."""
+"""The way to one other node: a connection that is opened when a call needs it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ssi.node.ics.secure import Security
 logger = logging.getLogger(__name__)
 
 REACH_S = 10.0
-"""How long a daemon is tried that does not answer: it may just be starting anew."""
+"""How long to retry an ssid that does not answer: that ssid may be restarting."""
 
 AGAIN_S = 0.1
 
@@ -38,22 +38,22 @@ class Way:
         self._keeping: asyncio.Task[None] | None = None
 
     async def find(self) -> Asking:
-        """Return what calls the node, connected; raises NodeLost."""
+        """Return the connected Asking for the node; raises NodeLost."""
         self._known.check_alive(self._node)
         if self._open is None:
             self._open = asyncio.get_running_loop().create_future()
-            # Who wanted it may have given up.
+            # The caller that wanted the connection may have given up.
             self._open.add_done_callback(lambda done: done.cancelled() or done.exception())
             self._keeping = self._group.create_task(self._keep(self._open))
         return await asyncio.shield(self._open)
 
     def lose(self) -> None:
-        """The node has died: all calls to it end."""
+        """End all calls to the node, which has died."""
         if self._keeping:
             self._keeping.cancel()
 
     async def _keep(self, found: asyncio.Future[Asking]) -> None:
-        """Connect, and have the answers heard until the connection ends."""
+        """Connect, and receive answers until the connection ends."""
         loss = NodeLost(f"node{self._node} was lost")
         try:
             connection = await self._connect()

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the cluster has one of: its init, which runs inittab.ssi's entries, events and shutdowns."""
+"""The cluster's one init, which runs inittab.ssi's entries, events and shutdowns."""

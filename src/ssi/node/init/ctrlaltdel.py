@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ctrl-Alt-Del: busybox's init, PID 1, tells this daemon by SIGINT, as the kernel tells it."""
+"""Ctrl-Alt-Del: the kernel sends SIGINT to busybox's init, PID 1, which sends SIGINT to ssid."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PID = Path("/run/ssi/ssid.pid")
 
 
 class CtrlAltDel:
-    """Runs the entries for it on the node where it was pressed."""
+    """Runs the ctrlaltdel entries on the node where the keys were pressed."""
 
     def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
         self._cluster = cluster

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """How the cluster goes down: warnings, services, every node's leave; each step on all members.
 
-The init node takes each step by an operation on the replicated state; whichever is init node when
-one dies goes on from there. The host (`ssi stop`) asks for the same, and where no state can be
-agreed on, for want of a quorum, each node that the host asks leaves by itself.
+The init node takes each step by an operation on the replicated state; if the init node dies, the
+next init node goes on from there. The host (`ssi stop`) asks for the same steps. Without a quorum
+the nodes cannot agree on a state, and each node that the host asks leaves by itself.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from ssi.node.wall import wall
 logger = logging.getLogger(__name__)
 
 WARNINGS_S = (15 * 60, 10 * 60, 5 * 60, 2 * 60, 60, 0)
-"""Everybody is told so long before the time, and when it is planned."""
+"""ssid warns all users this long before a shutdown, and when the shutdown is planned."""
 
 STOPPING_S = 60.0
-"""What entries with the action shutdown may take."""
+"""The time limit for entries with the action shutdown."""
 
 AGREE_S = 5.0
-"""What the host has asked for begins by then, or each node leaves by itself."""
+"""A shutdown that the host has asked for begins within this time, or each node leaves by itself."""
 
 VERBS = {"poweroff": "power-off", "halt": "halt", "reboot": "reboot"}
 
@@ -47,7 +47,7 @@ def next_warning(planned_s: float, now_s: float) -> float:
 
 
 def describe(shutdown: Shutdown, now_s: float) -> str:
-    """Return what everybody is told."""
+    """Return the warning that all users get."""
     left_s = shutdown.time - now_s
     when = "NOW" if left_s < 1 else (
         f"in {left_s / 60:.0f} minutes" if left_s >= 90 else f"in {left_s:.0f} seconds"
@@ -68,7 +68,7 @@ class Descent:
         host.hear("leave", lambda _: self._asked.set())
 
     async def run(self) -> None:
-        """Wait until this node has to leave; return when it has."""
+        """Wait until this node has to leave; return when the node has left."""
         async with asyncio.TaskGroup() as group:
             following = [
                 group.create_task(self._follow()), group.create_task(self._obey()),
@@ -81,7 +81,7 @@ class Descent:
         of_all = shutdown is not None and shutdown.phase is Phase.LEAVING
         await self._leave(shutdown.how if shutdown and of_all else "poweroff")
 
-    # -- the replicated state's word -------------------------------------------------------------
+    # -- following the replicated state ------------------------------------------------------------
 
     @property
     def _shutdown(self) -> Shutdown | None:
@@ -96,7 +96,7 @@ class Descent:
         return self._cluster.state.view.state_of(self._cluster.node)
 
     def _leaves(self) -> bool:
-        """Whether it is decided that this node leaves now."""
+        """Whether the replicated state says that this node leaves now."""
         return self._state is NodeState.GOINGDOWN or self._phase is Phase.LEAVING
 
     async def _follow(self) -> None:
@@ -117,7 +117,7 @@ class Descent:
                 await self._go_on(Phase.LEAVING)
 
     async def _wait_time(self, shutdown: Shutdown) -> bool:
-        """Wait until it is time for `shutdown`; False if it is planned no more, or otherwise."""
+        """Wait until `shutdown` is due; False if the shutdown was cancelled or changed."""
         try:
             async with asyncio.timeout(max(0.0, shutdown.time - time.time())):
                 await self._cluster.changes.wait_for(lambda: self._shutdown != shutdown)
@@ -158,10 +158,10 @@ class Descent:
         except TimeoutError:
             logger.warning("services or entries for the shutdown take over %.0f s", STOPPING_S)
 
-    # -- the host's word -------------------------------------------------------------------------
+    # -- following the host ------------------------------------------------------------------------
 
     async def _obey(self) -> None:
-        """Do what the host asks; return when this node has to leave by itself."""
+        """Carry out the host's stop request; return when this node has to leave by itself."""
         await self._asked.wait()
         if self._phase in {None, Phase.PLANNED}:
             self._cluster.propose(

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """rc.nodeup and rc.nodedown: run by the init node for each node that has come or is lost.
 
-One after the other, in the order of the view's transitions. The init node says that one has run to
-its end; if it dies before that, the next init node runs the script again: SSI_EVENT is its number.
+The scripts run one after the other, in the order of the view's transitions. The init node records
+that a script has finished. If the init node dies before that, the next init node runs the script
+again: SSI_EVENT is the event's number.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ SCRIPT = '[ ! -x "$0" ] || exec "$0" "$1"'
 
 
 class Events:
-    """Runs the scripts while this is the init node."""
+    """Runs the scripts while this node is the init node."""
 
     def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
         self._cluster = cluster
@@ -43,7 +44,7 @@ class Events:
                 await self._handle(event)
 
     def _next(self) -> Event | None:
-        """Return the event whose turn it is, if it is ours to run its script."""
+        """Return the next event, if this node has to run its script."""
         state = self._cluster.state
         if not state.view.events or not state.init.level:
             return None
@@ -54,7 +55,7 @@ class Events:
         return state.view.events[0]
 
     def _forget_others(self) -> None:
-        """Events whose end the daemon before this one has said already."""
+        """Forget the jobs of events whose end the previous ssid has recorded already."""
         left = {_key(event) for event in self._cluster.state.view.events}
         for key in self._jobs.find():
             if key.startswith(PREFIX) and key not in left:
@@ -67,7 +68,7 @@ class Events:
         try:
             await self._cluster.commit("view", "event-done", event=event.number, within_s=COMMIT_S)
         except TimedOut as error:
-            # It is repeated until it is done; whether all know is their affair.
+            # Cluster repeats the operation until it is applied; other nodes need not know yet.
             logger.warning("%s", error)
             await self._cluster.changes.wait_for(lambda: self._next() != event)
         if event.kind == "nodedown":

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Runs what this node is to run of inittab.ssi, and ends what it is not."""
+"""Runs this node's entries of inittab.ssi, and stops all other entries on this node."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ PAUSE_S = 300.0
 """An entry that is started FAST times in FAST_S rests for PAUSE_S, as with sysvinit."""
 
 PREFIX = "entry."
-"""Of the keys of our jobs."""
+"""The prefix of the executor's job keys."""
 
 
 class Respawns:
-    """When an entry was started, to find one that ends as soon as it begins."""
+    """The start times of an entry, to detect an entry that respawns too fast."""
 
     def __init__(self) -> None:
         self._times: collections.deque[float] = collections.deque(maxlen=FAST)
 
     def start(self, now_s: float) -> float:
-        """Note a start; return how long to wait before it."""
+        """Note a start; return how long to delay the start."""
         too_fast = len(self._times) == FAST and now_s - self._times[0] < FAST_S
         if too_fast:
             self._times.clear()
@@ -59,7 +59,7 @@ class Executor:
 
     def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
         self.changes = Changes()
-        """Told when something has ended."""
+        """Notified when a job has ended."""
         self._cluster = cluster
         self._jobs = jobs
         self._rc = Rc(cluster, jobs)
@@ -70,11 +70,11 @@ class Executor:
 
     @property
     def idle(self) -> bool:
-        """Whether nothing runs that init has started."""
+        """Whether no job of the executor runs."""
         return all(run.idle for run in self._runs.values())
 
     async def run(self) -> None:
-        """Follow the plan until cancelled; what runs then goes on."""
+        """Follow the plan until cancelled; running jobs survive the cancellation."""
         await self._cluster.wait_known()
         await self._jobs.wait_known()
         async with asyncio.TaskGroup() as group:
@@ -85,7 +85,7 @@ class Executor:
                 await self._again.wait()
 
     async def close(self) -> None:
-        """End all that runs, and start nothing more; return when it has ended."""
+        """Stop all jobs, and start no more; return when the jobs have ended."""
         self._closed = True
         self._again.set()
         await self.changes.wait_for(lambda: self.idle)
@@ -97,14 +97,14 @@ class Executor:
         return {PREFIX + task.key: task for task in tasks}
 
     def _is_wanted(self, key: str, tasks: Mapping[str, Task]) -> bool:
-        """Tell whether what runs as `key` goes on."""
+        """Tell whether the job under `key` is to keep running."""
         if key in tasks:
             return True
         lasting = list_lasting(self._cluster.state, self._cluster.node)
         return not self._closed and key.removeprefix(PREFIX) in lasting
 
     def _adopt(self, group: asyncio.TaskGroup) -> None:
-        """What the daemon before this one has run and nobody wants now is stopped."""
+        """Stop the previous ssid's jobs that the plan no longer wants."""
         wanted = self._tasks()
         held = {PREFIX + SERVICE + name for name in self._rc.find_held()}
         for key in self._jobs.find() | held:
@@ -114,14 +114,14 @@ class Executor:
 
     def _reconcile(self, group: asyncio.TaskGroup) -> None:
         if self._cluster.known is None and not self._closed:
-            return  # what runs goes on until we know better
+            return  # jobs keep running until the state is known
         wanted = self._tasks()
         # Services end in the opposite order.
         for key, run in reversed(self._runs.items()):
             if run.stopping is None and not self._is_wanted(key, wanted):
                 run.stopping = group.create_task(self._stop(key, run))
         if any(run.stopping for run in self._runs.values()):
-            return  # nothing begins before what must end has ended
+            return  # no job starts before the unwanted jobs have ended
         for key, task in wanted.items():
             if key not in self._runs:
                 self._runs[key] = _Run(group.create_task(self._follow(key, task)))
@@ -139,7 +139,7 @@ class Executor:
             run.running.cancel()
             await asyncio.wait({run.running})
         await self._jobs.stop(key)
-        # A node that leaves has waited for its services: what still runs then is killed.
+        # A node that leaves has waited for its services: a service that still runs is killed.
         if key.startswith(PREFIX + SERVICE) and not self._closed:
             await self._rc.end(key.removeprefix(PREFIX + SERVICE))
         self._jobs.forget(key)

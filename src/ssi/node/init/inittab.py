@@ -18,7 +18,7 @@ logger = logging.getLogger(__name__)
 
 FILE = "etc/inittab.ssi"
 LIMIT = 64 * 1024
-"""Bytes: what its entries are must fit one message of corosync."""
+"""Bytes: the file's entries must fit one message of corosync."""
 
 WITHIN_S = 30.0
 AGAIN_S = 5.0
@@ -30,7 +30,7 @@ def _read(path: Path) -> bytes:
 
 
 async def read_inittab(root: Path = SYSROOT) -> Inittab:
-    """Return what is in the file, a login on each console if it is missing; raises SsiError."""
+    """Return the file's entries; without the file, a login on each console. Raises SsiError."""
     try:
         # In a thread: while locks are recovered, the root lets its readers wait.
         async with asyncio.timeout(WITHIN_S):
@@ -52,9 +52,9 @@ def propose_inittab(cluster: Cluster, inittab: Inittab) -> None:
 
 
 async def begin(cluster: Cluster) -> None:
-    """Read the file for the first time, if it comes to this node to do it; return when it is read.
+    """Read the file for the first time if this is the init node; return when a node has read it.
 
-    The next init node has what this one has read, whatever a person makes of the file meanwhile.
+    The next init node keeps these entries, even if a user edits the file meanwhile.
     """
 
     def ours() -> bool:

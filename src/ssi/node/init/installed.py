@@ -47,7 +47,7 @@ def _look(root: Path) -> tuple[Service, ...]:
 
 
 async def propose_services(cluster: Cluster) -> None:
-    """Have the cluster know which services are installed now; raises SsiError."""
+    """Put the installed services into the replicated state; raises SsiError."""
     try:
         # In a thread: while locks are recovered, the root lets its readers wait.
         async with asyncio.timeout(WITHIN_S):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What init runs: the launcher's jobs, which the next daemon finds, on the node's console."""
+"""Init's jobs: the launcher runs them on the node's console, and the next ssid finds them."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Jobs:
         self._console = console
 
     async def wait_known(self) -> None:
-        """Wait until it is known what runs."""
+        """Wait until the launcher has reported its jobs."""
         await self._launcher.wait_connected()
 
     def find(self) -> set[str]:
@@ -69,7 +69,7 @@ class Jobs:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What the cluster's init gives to all that it starts."""
+        """The environment of the jobs that the cluster's init starts."""
         init = self._cluster.state.init
         return {
             "PATH": PATH, "LANG": "C.UTF-8", "HOME": "/", "TERM": "linux",
@@ -79,31 +79,31 @@ class Jobs:
         }  # fmt: skip
 
     async def run_entry(self, key: str, entry: Entry) -> int:
-        """Run what a line of inittab.ssi names, as `run` does."""
-        # As inittab has it: a line for the shell, which becomes what it names.
+        """Run the command of a line of inittab.ssi, as `run` does."""
+        # As in inittab: the command is a line for the shell, which execs the program.
         return await self.run(key, ["/bin/sh", "-c", f"exec {entry.command}"], self.environment)
 
     async def run(self, key: str, argv: Sequence[str], environment: Mapping[str, str]) -> int:
         """Run `argv` to its end, or the job of that key that runs or has ended; return its status.
 
-        Cancelled, it leaves the job as it is.
+        Cancellation leaves the job alone.
         """
         pid = await self._start(key, Program(argv, environment))
         status = os.waitstatus_to_exitcode(await self._launcher.wait(key))
         if key not in self._launcher.keys:
-            # The launcher was killed, and the job itself may be alive; it must not run twice.
+            # The launcher was killed, and the job may be alive; the job must not run twice.
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(pid, signal.SIGKILL)
-        # What it has written outlives this node before anybody hears that it has run.
+        # The job's writes must be on disk before another node learns that the job has run.
         await asyncio.to_thread(_sync_root)
         return status if status >= 0 else 128 - status
 
     async def run_script(
         self, key: str, argv: Sequence[str], environment: Mapping[str, str], what: str
     ) -> None:
-        """Run a script for which others wait: one that takes over LIMIT_S is ended.
+        """Run a script that other work waits for; stop the script after LIMIT_S.
 
-        `what` is for the log, as is a status that is not 0.
+        `what` names the script in the log, which also gets a status other than 0.
         """
         try:
             async with asyncio.timeout(LIMIT_S):
@@ -120,12 +120,12 @@ class Jobs:
             try:
                 with _open_standard() as standard:
                     return await self._launcher.start(key, program, standard)
-            except OSError as error:  # no memory, too many processes: that passes
+            except OSError as error:  # no memory, too many processes: a temporary error
                 logger.warning("job %s: %s", key, error)
                 await asyncio.sleep(AGAIN_S)
 
     async def stop(self, key: str) -> None:
-        """End the job of that key if it runs: SIGTERM, then SIGKILL; return when it is gone."""
+        """Stop the job under `key`: SIGTERM, then SIGKILL; return when the job is gone."""
         self._signal(key, signal.SIGTERM)
         self._signal(key, signal.SIGCONT)
         try:
@@ -141,7 +141,7 @@ class Jobs:
         self._launcher.forget(key)
 
     def _signal(self, key: str, number: int) -> None:
-        # Each is a session and a group of its own.
+        # Each job is a session and a group of its own.
         if pid := self._launcher.pid_of(key):
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(pid, number)

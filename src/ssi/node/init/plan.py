@@ -15,7 +15,7 @@ from ssi.node.state.view import NodeState
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Task:
-    """An entry to be run. `key` names that run of it: the same as long as it need not be anew."""
+    """An entry to be run. `key` stays the same as long as the entry need not be run again."""
 
     key: str
     entry: Entry
@@ -23,17 +23,17 @@ class Task:
 
     @property
     def is_kept(self) -> bool:
-        """Whether it is started again when it ends."""
+        """Whether init restarts the entry when it ends."""
         return self.entry.action == "respawn"
 
     @property
     def is_service(self) -> bool:
-        """Whether the distribution's script starts and ends it."""
+        """Whether the distribution's script starts and stops the entry."""
         return self.entry.action == ACTION
 
 
 def _in_order(state: State) -> list[Entry]:
-    """Return the entries as they are run one after the other, those of other runlevels left out."""
+    """Return the entries in the order in which they run, without entries of other runlevels."""
     init = state.init
     if init.shutdown and init.shutdown.phase is not Phase.PLANNED:
         stopping = init.shutdown.phase is Phase.STOPPING
@@ -54,13 +54,13 @@ def _make_task(state: State, entry: Entry, node: int) -> Task:
     if entry.action == ACTION:
         return Task(entry.id, entry, mark)
     digest = hashlib.sha256(entry.command.encode()).hexdigest()[:8]
-    # What goes on through a change of runlevel is the same run.
+    # An entry that lasts through a change of runlevel keeps its key.
     turn = "" if entry.action in (*BEFORE, "respawn") else f"{state.init.turn}."
     return Task(f"{entry.id}.{turn}{digest}", entry, mark)
 
 
 def list_tasks(state: State, node: int) -> tuple[Task, ...]:
-    """Return what `node` runs now. What is to be waited for is the last."""
+    """Return the tasks that `node` runs now. A task that init waits for comes last."""
     if state.view.state_of(node) is not NodeState.UP or not state.init.level:
         return ()
     tasks = []
@@ -71,14 +71,14 @@ def list_tasks(state: State, node: int) -> tuple[Task, ...]:
             continue
         if ours:
             tasks.append(task)
-        # What runs once in the cluster is waited for everywhere.
+        # Every node waits for an entry that runs once in the cluster.
         if _is_waited_for(entry) and (ours or entry.is_of_cluster):
             break
     return tuple(tasks)
 
 
 def list_lasting(state: State, node: int) -> frozenset[str]:
-    """Return the keys of what goes on on `node` if it runs, whatever has to be waited for anew."""
+    """Return the keys of jobs that keep running on `node` while init waits for another entry."""
     if state.view.state_of(node) is not NodeState.UP:
         return frozenset()
     tasks = [
@@ -92,7 +92,7 @@ def list_lasting(state: State, node: int) -> frozenset[str]:
 def is_through(state: State, *, actions: tuple[str, ...]) -> bool:
     """Tell whether all waited-for entries with one of `actions` have run on all nodes they are for.
 
-    Those that are neither up nor will be are not asked for.
+    Only members count.
     """
     view = state.view
     return all(

@@ -2,7 +2,7 @@
 """Starts and ends the distribution's services on this node, by their scripts in /etc/init.d.
 
 One script runs at a time, in order. A node holds a service, in the replicated state, from before
-its start until after its end: another one that is to run it from now on waits for that.
+the start until after the end: the next node to run the service waits for the release.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ ENVIRONMENT = {
     "PATH": PATH, "LANG": "C.UTF-8", "TERM": "linux", "SSI_PROC": "local",
 }  # fmt: skip
 
-# SSI_PROC: some scripts look for their daemon by its name, and another node's is not theirs.
-# SSI_SERVICE tells the script that it is where it belongs (image/rootfs/tree/usr/lib/lsb), and the
-# lock keeps away one that a person has called. What the script says goes to the node's syslog, by
-# a file: a daemon that keeps its output open would have a pipe's reader wait for ever.
+# SSI_PROC: some scripts look for their daemon by name, and must not find another node's daemon.
+# SSI_SERVICE tells the script that it is on the right node (image/rootfs/tree/usr/lib/lsb). The
+# lock keeps out a script that a user has called. The script's output goes to the node's syslog
+# through a file: a daemon that keeps its output open would have a pipe's reader wait for ever.
 SCRIPT = """\
 [ -x "/etc/init.d/$1" ] || exit 0
 export SSI_SERVICE="/etc/init.d/$1"
@@ -35,7 +35,7 @@ exit $status
 
 
 class Rc:
-    """This node's part in them."""
+    """This node's part in the distribution's services."""
 
     def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
         self._cluster = cluster
@@ -43,7 +43,7 @@ class Rc:
         self._turn = asyncio.Lock()
 
     def find_held(self) -> set[str]:
-        """Return the services that this node holds, also for a daemon before this one."""
+        """Return the services that this node holds, including holds of an earlier ssid."""
         holders = self._cluster.state.services.holders
         return {holder.service for holder in holders if holder == self._holder(holder.service)}
 
@@ -72,7 +72,7 @@ class Rc:
         return held and is_free(state.services, task.entry, state.view)
 
     async def end(self, name: str) -> None:
-        """End the service, and hold it no more."""
+        """Stop and release the service."""
         key = f"end.{name}"
         async with self._turn:
             await self._run(key, name, "stop")

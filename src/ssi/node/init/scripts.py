@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Sees to it that a service whose package brings only a unit of systemd has a script, and links."""
+"""Creates the script and links for a service whose package brings only a unit of systemd."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from ssi.node.state.inittab import is_service
 
 LEVELS = "2345"
 LINK = "S50"
-"""After what most services need: those that bring a script say what they need themselves."""
+"""After the services that most others need: a package's own script declares its dependencies."""
 
 FUNCTIONS = "usr/lib/ssi/unit-functions"
-"""What all of these scripts need; an older root has none."""
+"""The functions that all generated scripts need; an older root lacks the file."""
 
 UNITS = ("etc/systemd/system", "usr/lib/systemd/system")
 WANTED = "etc/systemd/system/multi-user.target.wants"
@@ -23,7 +23,7 @@ WANTED = "etc/systemd/system/multi-user.target.wants"
 
 
 def _read_unit(root: Path, name: str) -> str:
-    """Return the unit, and what has been added to it; empty if there is none, or it is masked."""
+    """Return the unit with its drop-ins; empty if the unit is missing or masked."""
     own = root / UNITS[0] / f"{name}.service"
     if own.is_symlink() and os.fspath(own.readlink()) == os.devnull:
         return ""
@@ -47,9 +47,9 @@ def _is_ours(script: Path) -> bool:
 
 
 def update_scripts(root: Path) -> None:
-    """Make what is missing in `root`, and remove the links of units that are not enabled any more.
+    """Create missing scripts and links in `root`; remove the links of units no longer enabled.
 
-    The script itself stays until the next time: it is what ends the service.
+    The script itself stays until the next call: init needs the script to stop the service.
     """
     if not (root / FUNCTIONS).exists():
         return

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this node does for the cluster's init, once it is up."""
+"""This node's tasks for the cluster's init, once the node is up."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ssi.node.launcher import Launcher
 
 
 class InitServices:
-    """Entries, events, keys and keepalive; `executor` is for who takes the node down."""
+    """Entries, events, keys and keepalive; Descent uses `executor` to take the node down."""
 
     def __init__(
         self, cluster: Cluster, launcher: Launcher, console: str, find: FindProcess
@@ -30,7 +30,7 @@ class InitServices:
         self._keys = CtrlAltDel(cluster, jobs)
 
     async def run(self) -> None:
-        """Serve until cancelled; what runs then goes on."""
+        """Serve until cancelled; running jobs survive the cancellation."""
         async with asyncio.TaskGroup() as group:
             group.create_task(begin(self._cluster))
             group.create_task(self.executor.run())
@@ -39,5 +39,5 @@ class InitServices:
             group.create_task(self._keepalive.run())
 
     async def close(self) -> None:
-        """End all that init and keepalive have started; return when it has ended."""
+        """Stop all jobs of init and keepalive; return when the jobs have ended."""
         await asyncio.gather(self.executor.close(), self._keepalive.keeper.close())

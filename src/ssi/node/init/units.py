@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Makes a script for /etc/init.d of a unit of systemd, for packages that bring no script.
 
-It does what such units mostly say: user, environment, folders, commands before and after. What a
-unit says for the service's protection, and that it is started again, is left out. What is common
-to all of these scripts is in usr/lib/ssi/unit-functions of the root.
+The script implements the usual settings: user, environment, folders, commands before and after. The
+script leaves out the settings that protect or restart the service. The code common to all generated
+scripts is in usr/lib/ssi/unit-functions of the root.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 
 MARK = "# Made by ssi of the unit"
-"""Of our scripts."""
+"""Identifies a generated script."""
 
 SPECIFIERS = {
     "%": "%", "t": "/run", "S": "/var/lib", "C": "/var/cache", "L": "/var/log", "E": "/etc",
@@ -45,7 +45,7 @@ Unit = Mapping[str, Sequence[str]]
 
 
 def parse_unit(text: str) -> Unit:
-    """Return what a unit says, drop-ins included."""
+    """Return a unit's settings, drop-ins included."""
     values: dict[str, list[str]] = {}
     section = ""
     joined = re.sub(r"\\\n\s*", " ", text)
@@ -58,7 +58,7 @@ def parse_unit(text: str) -> Unit:
             if value.strip():
                 kept.append(value.strip())
             else:
-                kept.clear()  # an empty one takes back those before it
+                kept.clear()  # an empty value resets the earlier values
     return values
 
 
@@ -85,7 +85,7 @@ class _Writer:
 def _render_word(word: str) -> str:
     """Return a word of a command for the shell; systemd replaces variables in it, and no more."""
     if re.fullmatch(r"\$\w+", word):
-        return word  # as several words, like there
+        return word  # split into several words, as by systemd
     parts = re.split(r"(\$\$|\$\{\w+\})", word)
     if len(parts) == 1:
         return shlex.quote(word)
@@ -101,7 +101,7 @@ def _render_command(value: str) -> str:
     flags = value[: len(value) - len(path)]
     words = shlex.split(path)
     if "@" in flags:
-        del words[1:2]  # the name that it is to see
+        del words[1:2]  # the argv[0] that the program is to see
     run = "" if {"+", "!"} & set(flags) else "as_user "
     return run + " ".join(map(_render_word, words)) + (" || true" if "-" in flags else "")
 

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Keepalive: registered programs are kept running, on another node when theirs is gone."""
+"""Keepalive keeps registered programs running, on another node when their node is gone."""

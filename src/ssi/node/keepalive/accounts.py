@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Users and groups of the root: this daemon's own C library knows the ramdisk's."""
+"""Users and groups of the root: ssid's own C library knows only the ramdisk's accounts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ssi.node.smallfiles import read_text
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Account:
-    """As whom a program runs."""
+    """The account under which a program runs."""
 
     user: str
     uid: int
@@ -31,9 +31,9 @@ def _list_lines(path: Path, least: int) -> Iterator[list[str]]:
 
 
 def find_account(user: str, group: str = "", root: Path = SYSROOT) -> Account:
-    """Return the account of `user`, with `group` or the one it has; raises SsiError, OSError.
+    """Return the account of `user`, with `group` or the primary group; raises SsiError, OSError.
 
-    Both may be numbers.
+    `user` and `group` may be numbers.
     """
     groups = list(_list_lines(root / "etc/group", 4))
     found = next(

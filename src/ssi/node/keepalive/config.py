@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The files by which an administrator registers a program, or a group of them.
 
-Lines are ``key = value``; what begins with # is a comment. A program's file has ``path``, a
-group's ``name`` and a ``member`` for each program: the name of its file, and maybe ``critical``.
+Lines are ``key = value``; a line that begins with # is a comment. A program's file has ``path``. A
+group's file has ``name``, and a ``member`` for each program: the name of the program's file, and
+maybe ``critical``.
 """
 
 from __future__ import annotations
@@ -87,13 +88,13 @@ _FIELDS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "respawn_time": ("respawn_s", _parse_seconds),
     "log": ("log", _parse_path),
 }
-"""By the key in the file: the field of Program, and what reads it."""
+"""By the key in the file: the field of Program, and its parser."""
 
 KEYS = tuple(_FIELDS)
 
 
 def parse_config(text: str) -> Program | Group:
-    """Return what a file says; the program has no name yet. Raises UsageError."""
+    """Return the program or group in a file; the program has no name yet. Raises UsageError."""
     values: dict[str, Any] = {}
     members = []
     for number, line in enumerate(split_lines(text), 1):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Gives registered programs to nodes, while this is the init node."""
+"""Gives registered programs to nodes, while this node is the init node."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Decider:
         self._proposed = steps
 
     async def _find_moved(self, state: State, step: Step) -> Mapping[str, object]:
-        """Return where the program lives on, if its node was not where it ran."""
+        """Return the node where the program lives on, if the program had left its slot's node."""
         pid = find_moved(state, step)
         node = await self._find(pid) if pid else None
         if node is None:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The processes that a program has started: known by a mark that all of them inherit.
 
-A program that makes a daemon of itself ends at once, and one of these is what runs from then on.
-The mark is a resource limit that limits nothing: many daemons overwrite their environment.
+A program that daemonizes ends at once, and one of its descendants is the daemon from then on. The
+mark is a resource limit that limits nothing: many daemons overwrite their environment.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ssi.node.processes import is_ending, list_userland, read_stat, start_of
 from ssi.node.waiting import by_own_thread, wait_readable, wait_until
 
 MARK = 1 << 61
-"""Added to a run's number it is the limit RLIMIT_RTTIME, in microseconds: 73,000 years."""
+"""MARK plus a run's number is the limit RLIMIT_RTTIME, in microseconds: 73,000 years."""
 
 FLOATS = 1 << 60
 """Added, too, if the program may be moved."""
@@ -48,7 +48,7 @@ def _read_mark(pid: int) -> int:
 
 
 def is_pinned(pid: int) -> bool:
-    """Tell whether keepalive runs it, or has run who started it, and it is not to be moved."""
+    """Tell whether keepalive has started a process or its ancestor, and forbids a move."""
     try:
         mark = _read_mark(pid)
     except OSError:
@@ -57,7 +57,10 @@ def is_pinned(pid: int) -> bool:
 
 
 def _list_family(run: int, leader: int) -> dict[int, int]:
-    """Return the parents of all that live, by PID. Without a `leader` only the mark counts."""
+    """Return the parents of a run's living processes, by PID.
+
+    Without a `leader` only the mark counts.
+    """
     family = {}
     for pid in list_userland():
         with contextlib.suppress(OSError):
@@ -70,7 +73,7 @@ def _list_family(run: int, leader: int) -> dict[int, int]:
 
 
 async def list_family(run: int, leader: int) -> Collection[int]:
-    """Return all of them but `leader`, whose session and group count, too."""
+    """Return a run's processes except `leader`, whose session and group count, too."""
     return (await by_own_thread(lambda: _list_family(run, leader))).keys() - {leader}
 
 
@@ -84,7 +87,7 @@ def _find_heir(run: int, leader: int) -> int | None:
 
 
 async def find_heir(run: int, leader: int) -> int | None:
-    """Return the eldest that is nobody's child any more."""
+    """Return the run's oldest process whose parent is not one of the run's processes."""
     return await by_own_thread(lambda: _find_heir(run, leader))
 
 
@@ -98,7 +101,7 @@ async def wait_process(pid: int, begun: int) -> None:
         if start_of(pid) == begun:
             await wait_readable(fd)
     except OSError:
-        return  # it has just ended
+        return  # the process has just ended
     finally:
         os.close(fd)
 
@@ -111,7 +114,7 @@ def signal_program(pid: int, number: int) -> None:
 
 
 async def end_family(run: int, leader: int, *, within_s: float) -> None:
-    """End what is left of it: SIGTERM, then SIGKILL."""
+    """End the remaining processes of a run: SIGTERM, then SIGKILL."""
     left = set(await list_family(run, leader))
     if not left:
         return

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's part in keepalive: it runs the programs whose slots the replicated state gives it."""
+"""This node's part in keepalive: ssid runs the programs whose slots this node holds."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssi.node.launcher import Launcher
 
 
 class Keeper:
-    """Follows a run for each of them."""
+    """Follows a run for each slot that this node holds."""
 
     def __init__(self, cluster: Cluster, launcher: Launcher) -> None:
         self._cluster = cluster
@@ -21,18 +21,18 @@ class Keeper:
         self._closed = False
 
     async def run(self) -> None:
-        """Run them until cancelled; what runs then goes on."""
+        """Run the programs until cancelled; running programs survive the cancellation."""
         await self._cluster.wait_known()
         await self._launcher.wait_connected()
         async with asyncio.TaskGroup() as group:
-            # Also those that were taken off the list while no daemon was here.
+            # Include programs that were deregistered while no ssid was running.
             self._follow(group, self._find_jobs())
             while True:
                 self._follow(group, self._find_held())
                 await self._cluster.changes.wait()
 
     async def close(self) -> None:
-        """End all that runs, and start nothing more; return when it has ended."""
+        """Stop all programs, and start no more; return when the programs have ended."""
         self._closed = True
         for run, task in self._runs.values():
             run.closed = True

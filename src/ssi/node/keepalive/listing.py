@@ -15,7 +15,7 @@ HEADS = ("SLOT", "STATE", "NODE", "PID", "ERRORS", "PROGRAM")
 
 
 def show_state(slot: Slot, view: View) -> str:
-    """Return its state in the words of `spawndaemon -L`."""
+    """Return a slot's state in the words of `spawndaemon -L`."""
     state = slot.state_in(view)
     return (SlotState.SHUTDOWN if state in ENDS else state).value
 
@@ -36,7 +36,7 @@ def list_rows(keepalive: Keepalive, view: View) -> list[tuple[object, ...]]:
 
 
 def describe(keepalive: Keepalive) -> str:
-    """Return what keepalive as a whole does."""
+    """Return a line with keepalive's mode and the number of slots taken."""
     taken = f"{len(keepalive.slots)} of {keepalive.most} slots are taken"
     return f"keepalive is {keepalive.mode}; {taken}\n"
 
@@ -55,6 +55,6 @@ def dump_slot(slot: Slot, program: Program, view: View) -> Message:
 
 
 def dump_listing(keepalive: Keepalive, view: View) -> Message:
-    """Return all of it for programs."""
+    """Return the whole listing, for programs."""
     slots = [dump_slot(slot, keepalive.program_of(slot), view) for slot in keepalive.slots]
     return {"mode": keepalive.mode.value, "most": keepalive.most, "slots": slots}

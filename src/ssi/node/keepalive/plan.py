@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What the init node does next for registered programs, from the replicated state alone."""
+"""The init node's next steps for registered programs, from the replicated state alone."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ class Step:
 
 
 def is_time(state: State) -> bool:
-    """Tell whether registered programs run now; what runs otherwise is ended."""
+    """Tell whether registered programs may run now; otherwise keepalive stops them."""
     shutdown = state.init.shutdown
     going = shutdown is not None and shutdown.phase is not Phase.PLANNED
     return bool(state.init.level) and state.init.level in LEVELS and not going
 
 
 def list_steps(state: State, now: float) -> tuple[Step, ...]:
-    """Return what the init node proposes at the Unix time `now`."""
+    """Return the steps that the init node proposes at the Unix time `now`."""
     keepalive = state.keepalive
     steps = list(_list_lost(keepalive, state.view))
     if keepalive.mode is not Mode.ON or not is_time(state):
@@ -54,7 +54,7 @@ def list_steps(state: State, now: float) -> tuple[Step, ...]:
 
 
 def find_moved(state: State, step: Step) -> int | None:
-    """Return the process that a dead node had started, if that may have moved before."""
+    """Return the process that a dead node had started, if the process may have moved before."""
     slot = next(
         (one for one in state.keepalive.slots if one.number == step.fields.get("slot")), None
     )
@@ -70,7 +70,7 @@ def next_time(state: State, now: float) -> float | None:
 
 
 def _list_lost(keepalive: Keepalive, view: View) -> Iterator[Step]:
-    """What a dead node was to end has ended."""
+    """Yield an "ended" step for each program that a dead node was to stop."""
     for slot in keepalive.slots:
         if slot.boot and slot.state in ENDS and not slot.is_held(view):
             fields = {"run": slot.run, "left": True, "status": 0, "time": 0}
@@ -104,7 +104,7 @@ def _is_leaving(slot: Slot, view: View) -> bool:
 
 
 def _count_programs(state: State) -> dict[int, int]:
-    """Return how many programs each member has that has run what comes first."""
+    """Return the number of programs on each member that has run its boot entries."""
     load = {node: 0 for node in state.view.members if _is_ready(state, node)}
     for slot in state.keepalive.slots:
         if slot.is_held(state.view) and slot.node in load:
@@ -113,7 +113,7 @@ def _count_programs(state: State) -> dict[int, int]:
 
 
 def _is_ready(state: State, node: int) -> bool:
-    """Tell whether init has run on `node`, and for the cluster, what everything else waits for."""
+    """Tell whether init has run the sysinit and bootwait entries of `node` and of the cluster."""
     view = state.view
     return all(
         state.init.mark_for(entry, node, view.boot_of(node)) in state.init.done
@@ -124,7 +124,7 @@ def _is_ready(state: State, node: int) -> bool:
 
 
 def _pretend(keepalive: Keepalive, slot: Slot, node: int, view: View) -> Keepalive:
-    """Return what is so when `node` has it."""
+    """Return the state in which `node` holds `slot`."""
     placed = dataclasses.replace(slot, node=node, boot=view.boot_of(node))
     slots = tuple(placed if one.number == slot.number else one for one in keepalive.slots)
     return dataclasses.replace(keepalive, slots=slots)
@@ -153,7 +153,7 @@ def choose_node(
 
 
 def _list_candidates(keepalive: Keepalive, slot: Slot, program: Program, view: View) -> list[int]:
-    """Return the members that it may run on."""
+    """Return the members that the slot's program may run on."""
     taken = set()
     if program.spread is not Spread.FREE:
         taken = {
@@ -163,7 +163,7 @@ def _list_candidates(keepalive: Keepalive, slot: Slot, program: Program, view: V
     nodes = [node for node in view.members if program.may_run_on(node) and node not in taken]
     if program.backups:
         nodes = [node for node in nodes if node in {program.favoured, *program.backups}]
-    # Once all have been refused, the first is tried again: the error limit ends that.
+    # Once the program has rejected all nodes, the first is tried again, up to the error limit.
     return [node for node in nodes if node not in slot.rejected] or [
         node for node in slot.rejected if node in nodes
     ][:1]

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What is registered, as a file of the root: the next life of the cluster begins with it.
+"""The registered programs, in a file of the root: the cluster's next life begins with the file.
 
-Only the init node writes it, each time that something is registered or is not any more.
+Only the init node writes the file, each time that a program is registered or deregistered.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ VERSION = 1
 
 
 def render_record(keepalive: Keepalive) -> Message:
-    """Return what of it outlives the cluster: no node that runs something now."""
+    """Return the part of the state that outlives the cluster: without the slots' present nodes."""
     mode = Mode.ON if keepalive.mode is Mode.QUIESCED else keepalive.mode
     slots = [{"number": slot.number, "program": slot.program} for slot in keepalive.slots]
     return {
@@ -40,7 +40,7 @@ def render_record(keepalive: Keepalive) -> Message:
 
 
 def parse_record(data: bytes) -> Message:
-    """Return what render_record has made, or raise ProtocolError."""
+    """Return the message that render_record has made, or raise ProtocolError."""
     message = wire.decode(data)
     if message.get("version") != VERSION:
         raise ProtocolError(f"version {message.get('version')!r:.40}, not {VERSION}")
@@ -73,7 +73,7 @@ def _write(path: Path, message: Message) -> None:
 
 
 class Record:
-    """Reads it once in the life of the cluster, and writes it."""
+    """Reads the file once in the life of the cluster, and writes the file."""
 
     def __init__(self, cluster: Cluster, root: Path = SYSROOT) -> None:
         self._cluster = cluster

@@ -33,11 +33,11 @@ WITHIN_S = 10.0
 async def read_programs(
     request: Request, file: str, options: argparse.Namespace
 ) -> tuple[Program, ...]:
-    """Return what `file` of the caller's describes, as `options` have it run; raises SsiError."""
+    """Return the programs in the caller's `file`, with `options` applied; raises SsiError."""
     changes = _parse_options(options)
 
     def read() -> tuple[Program, ...]:
-        # As the caller sees the root, which is not ours.
+        # Use the caller's root directory, which differs from ssid's.
         root = Path(f"/proc/{request.pid}/root")
         programs = _read_file(root, posixpath.join(request.cwd, file), options)
         for program in programs:
@@ -79,7 +79,7 @@ def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Prog
 
 
 def _check_program(root: Path, program: Program) -> None:
-    """Raise SsiError if it can't run as it is described."""
+    """Raise SsiError if the program can't run as described."""
     if not os.access(root / program.path.lstrip("/"), os.X_OK):
         raise SsiError(f"{program.path}: there is no such program")
     find_account(program.user, program.as_group, root)
@@ -91,7 +91,7 @@ def _check_program(root: Path, program: Program) -> None:
 
 
 def _parse_options(options: argparse.Namespace) -> dict[str, Any]:
-    """Return the fields of a program that they set."""
+    """Return the fields of a program that the options set."""
     if options.U and (
         options.F or options.B or options.Z or options.i not in {None, "cluster_wide"}
     ):
@@ -136,7 +136,7 @@ class Registration:
         self._view = view
 
     def check_new(self, now: Keepalive) -> None:
-        """Raise SsiError if one of them is registered already."""
+        """Raise SsiError if one of the programs is registered already."""
         groups = {program.group for program in now.programs.values()}
         for program in self._programs:
             if program.group and program.group in groups:

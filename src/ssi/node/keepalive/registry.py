@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Changes what is registered, for the commands: what is done is known everywhere, and on disk."""
+"""Changes registrations for the commands: a finished change is on all nodes, and on disk."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from ssi.node.state.slots import ENDS, Mode, Slot, SlotState
 
 WITHIN_S = 10.0
 ENDS_S = 10.0
-"""What a program may take besides its own time to end."""
+"""The time that a program may take to end, in addition to its term_wait."""
 
 
 STARTS_S = 5.0
 
 
 class NotRegistered(SsiError):
-    """Nothing is registered that fits."""
+    """No registration matches."""
 
     code = "not-registered"
     exit_status = 1
@@ -37,11 +37,11 @@ class Registry:
 
     @property
     def now(self) -> Keepalive:
-        """What is registered."""
+        """The present registrations."""
         return self._cluster.state.keepalive
 
     async def wait_read(self) -> Keepalive:
-        """Return it when the file of the root has been read; raises TimedOut."""
+        """Return the registrations once the file of the root has been read; raises TimedOut."""
         await self._wait_for(lambda now: bool(now.revision), f"/{FILE} has not been read")
         return self.now
 
@@ -58,19 +58,19 @@ class Registry:
         )
         names = {program.name for program in programs}
         if found := [slot.number for slot in self.now.slots if slot.program in names]:
-            # A person's next look finds it running, if there is a node for it.
+            # The user's next command finds the program running, if a node can run the program.
             with contextlib.suppress(TimedOut):
                 await self._wait_for(lambda now: _have_begun(now, names), "", within_s=STARTS_S)
             return tuple(found)
         raise SsiError("somebody else has registered at the same moment", hint="try it again")
 
     async def drop(self, numbers: Collection[int], *, kill: bool) -> None:
-        """Register them no more; with `kill` their programs have ended when this returns."""
+        """Deregister slots; with `kill`, wait until their programs have ended."""
         await self._commit("drop", slots=sorted(numbers), kill=kill)
         await self._wait_ended(lambda slot: slot.number in numbers and kill)
 
     async def clear(self, numbers: Collection[int], *, kill: bool) -> None:
-        """Forget their errors, and have them run; with `kill` anew."""
+        """Clear the slots' errors and start their programs; `kill` restarts running programs."""
         await self._commit("clear", slots=sorted(numbers), kill=kill)
 
     async def set_mode(self, mode: Mode, *, kill: bool = False) -> None:
@@ -80,7 +80,7 @@ class Registry:
         await self._wait_ended(lambda slot: kill and slot.state in ENDS)
 
     async def limit(self, most: int) -> None:
-        """Have `most` slots."""
+        """Limit the number of slots to `most`."""
         await self.wait_read()
         await self._commit("limit", most=most)
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """One run of a registered program on this node, from its start to its end.
 
-The launcher has its process, and tells the next daemon of it: what runs is followed again, and
-nothing is started twice.
+The launcher is the parent of the run's process, and reports the process to the next ssid. That ssid
+follows the running program again, and starts no program twice.
 """
 
 from __future__ import annotations
@@ -38,16 +38,16 @@ from ssi.node.waiting import by_own_thread
 logger = logging.getLogger(__name__)
 
 PREFIX = "keep."
-"""Of the keys of our jobs."""
+"""The prefix of keepalive's job keys."""
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 CANNOT_START = 127
 
 DAEMONIZES_S = 60.0
-"""A program that ends well within this time may have made a daemon of itself."""
+"""A program that exits with status 0 within this time may have daemonized."""
 
 SETTLES_S = 0.5
-"""So long the daemon must have lived: on the way to it there are others."""
+"""A process counts as the daemon after this time: daemonizing creates intermediate processes."""
 
 
 def _open_log(program: Program, root: Path) -> int:
@@ -57,7 +57,7 @@ def _open_log(program: Program, root: Path) -> int:
 
 
 def _prepare(program: Program, root: Path) -> tuple[Account, list[int]]:
-    """Return as whom it runs, and its descriptors: nothing to read, and its log."""
+    """Return the program's account, and its descriptors: /dev/null to read, and its log."""
     account = find_account(program.user, program.as_group, root)
     null = os.open(root / "dev/null", os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -69,7 +69,7 @@ def _prepare(program: Program, root: Path) -> tuple[Account, list[int]]:
 
 
 class Run:
-    """Follows one, which the replicated state has given to this node."""
+    """Follows one run, which the replicated state has given to this node."""
 
     def __init__(self, cluster: Cluster, launcher: Launcher, number: int) -> None:
         self._cluster = cluster
@@ -80,20 +80,20 @@ class Run:
         self._state = SlotState.START
         self._wanted_end = False
         self.closed = False
-        """Whether the node leaves, and it has to end."""
+        """Whether the node leaves, so that the program has to end."""
 
     @property
     def _slot(self) -> Slot | None:
-        """The slot that it is in, None if somebody has taken it off the list."""
+        """The run's slot, None if the program has been deregistered."""
         return self._cluster.state.keepalive.find_run(self._number)
 
     @property
     def is_registered(self) -> bool:
-        """Whether it is still on the list; what is not goes on, and is nobody's business."""
+        """Whether the program is still registered; a deregistered program runs on unmanaged."""
         return self._slot is not None
 
     async def follow(self) -> None:
-        """Start it unless it runs, and follow it to its end."""
+        """Start the program unless it is running, and follow the program to its end."""
         state = await self._cluster.wait_known()
         slot = self._slot
         if slot is None:
@@ -110,10 +110,10 @@ class Run:
             await self._say_ended(program, status)
         self._launcher.forget(self._key)
 
-    # -- its start -------------------------------------------------------------------------------
+    # -- the program's start -----------------------------------------------------------------------
 
     async def _begin(self, slot: Slot, program: Program) -> int | None:
-        """See to it that it runs; return its status if it can't."""
+        """Ensure that the program runs; return a status if the program can't run."""
         if slot.begun:
             self._pid, self._begun, self._state = slot.pid, slot.begun, slot.state
             return None
@@ -131,12 +131,12 @@ class Run:
             return CANNOT_START
 
     async def _start(self, program: Program) -> int | None:
-        # The root lets its users wait while it recovers a dead node's locks.
-        # As the userland sees it: a process that has files of the ramdisk can't be moved.
+        # The root lets its users wait while it recovers a dead node's locks. Use the userland's
+        # mount of the root: a process that has files of the ramdisk can't be moved.
         root = Path(f"/proc/{self._launcher.pid}/root")
         account, standard = await by_own_thread(lambda: _prepare(program, root))
         try:
-            # If all daemons died now, the next ones would know that it is ours.
+            # If all ssids died now, their successors would know that this node holds the slot.
             await self._cluster.wait_shared()
             if self._slot is None or self._must_end():
                 self._wanted_end = True
@@ -158,7 +158,7 @@ class Run:
         return None
 
     def _note(self, pid: int, state: SlotState) -> bool:
-        """Have all know its process; False if that has ended."""
+        """Record the run's process in the replicated state; False if the process has ended."""
         self._pid, self._begun, self._state = pid, 0, state
         with contextlib.suppress(OSError):
             self._begun = start_of(pid)
@@ -168,10 +168,10 @@ class Run:
         )  # fmt: skip
         return bool(self._begun)
 
-    # -- its end ---------------------------------------------------------------------------------
+    # -- the program's end -------------------------------------------------------------------------
 
     def _must_end(self) -> bool:
-        """Whether it is to end here, for whatever reason."""
+        """Whether the program has to end on this node, for any reason."""
         state = self._cluster.known
         if self.closed:
             return True
@@ -181,7 +181,7 @@ class Run:
         return slot.state in ENDS or not up or not is_time(state)
 
     async def _watch(self, program: Program) -> int:
-        """Wait until it has ended, and end it if that is wanted; return its status."""
+        """Wait until the program has ended, and stop it on request; return its status."""
         ending = asyncio.create_task(self._wait_end())
         ordered = asyncio.create_task(self._cluster.changes.wait_for(self._must_end))
         try:
@@ -189,7 +189,7 @@ class Run:
             if not ending.done():
                 self._wanted_end = True
                 signal_program(self._pid, program.term_signal)
-                signal_program(self._pid, signal.SIGCONT)  # a stopped one could not act on it
+                signal_program(self._pid, signal.SIGCONT)  # a stopped process could not react
                 await asyncio.wait({ending}, timeout=program.term_wait_s)
             if not ending.done():
                 logger.warning("%s does not end: killed", program.path)
@@ -215,7 +215,7 @@ class Run:
             self._note(heir, SlotState.DAEMONIZE)
 
     async def _has_settled(self) -> bool:
-        """Tell whether what runs now is the daemon, and nothing on the way to it."""
+        """Tell whether the present process is the daemon, and not an intermediate process."""
         try:
             async with asyncio.timeout(SETTLES_S):
                 await self._wait_process()
@@ -230,7 +230,7 @@ class Run:
             if self._launcher.job_of(self._key):
                 code = os.waitstatus_to_exitcode(status)
                 return code if code >= 0 else 128 - code
-        # It is nobody's child, or the launcher was killed.
+        # The process is not the launcher's child, or the launcher was killed.
         await wait_process(self._pid, self._begun)
         return UNKNOWN
 
@@ -243,6 +243,6 @@ class Run:
         await self._cluster.changes.wait_for(self._is_over)
 
     def _is_over(self) -> bool:
-        """Tell whether the state has it that nothing runs here."""
+        """Tell whether the replicated state says that the run is over."""
         slot = self._slot
         return self.closed or (self._cluster.known is not None and not (slot and slot.boot))

@@ -13,7 +13,7 @@ from ssi.node.launcher import Launcher
 
 
 class KeepaliveService:
-    """What runs here, what the init node decides, and the file; `keeper` is for who leaves."""
+    """The keeper, the decider and the record; a node that leaves closes `keeper`."""
 
     def __init__(self, cluster: Cluster, launcher: Launcher, find: FindProcess) -> None:
         self.keeper = Keeper(cluster, launcher)
@@ -21,7 +21,7 @@ class KeepaliveService:
         self._record = Record(cluster)
 
     async def run(self) -> None:
-        """Serve until cancelled; what runs then goes on."""
+        """Serve until cancelled; running programs survive the cancellation."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.keeper.run())
             group.create_task(self._decider.run())

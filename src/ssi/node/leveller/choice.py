@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which process moves where, and where a new one begins: pure functions over numbers.
+"""Which process moves where, and where a new process begins: pure functions over numbers.
 
 bench/levelling.py simulates whole clusters by this very code. docs/decisions/levelling.md has the
 reasons.
@@ -15,54 +15,55 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Natural
 
 PHANTOM = 0.3
-"""So much more than the process itself is expected where it would go: what is alike stays."""
+"""Load expected on the target besides the process itself: no process moves between similar
+nodes."""
 
 WORTH = 1.1
-"""A second of work has to take so many times as long here as there."""
+"""A second of work has to take this many times as long on the source as on the target."""
 
 SCARCE = 0.1
-"""Of a node's memory: with less free, work is slower the less there is..."""
+"""A share of a node's memory: below this share, less free memory makes work slower..."""
 
 THRASHING = 10.0
-"""... and so many times as slow with none."""
+"""... and this many times as slow with no free memory."""
 
 YOUNG_S = 1.0
 REST_S = 5.0
-"""After a move."""
+"""How long a process stays after a move."""
 
 MOVE_S = 0.5
 MOVED_MIB_S = 80.0
-"""What a move costs the process where others run as well; alone it takes a third of that."""
+"""The time that a move costs a process among other running processes; a third of that if alone."""
 
 BUSY = 0.3
-"""Of a processor: a process that wants less is not worth a move."""
+"""A share of a processor: a process that wants less is not worth a move."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Load:
-    """Of one node."""
+    """The load of one node."""
 
     wanted: float
-    """Processors that its processes would use, if there were so many."""
+    """Processors that the node's processes would use, if there were so many."""
     processors: Annotated[int, range(1, 2**16)]
     speed: float
-    """Of one processor, beside that of any other node."""
+    """The speed of one processor, relative to other nodes' processors."""
     memory_mib: Annotated[int, range(1, 2**40)]
     free_mib: Natural
 
     def __post_init__(self) -> None:
-        """Raise ProtocolError if no node can have that."""
+        """Raise ProtocolError if no node can have this load."""
         if self.wanted < 0 or self.speed <= 0:
             raise ProtocolError(f"a load of {self.wanted} at a speed of {self.speed}")
 
     def add(self, wanted: float, memory_mib: int = 0) -> Load:
-        """Return what it is with a process more, or with a negative one less."""
+        """Return the load with one process more; negative values take a process away."""
         free = min(self.memory_mib, max(0, self.free_mib - memory_mib))
         return dataclasses.replace(self, wanted=max(0.0, self.wanted + wanted), free_mib=free)
 
     @property
     def has_room(self) -> bool:
-        """Whether it has memory for others' processes."""
+        """Whether the node has memory for other nodes' processes."""
         return self.free_mib >= SCARCE * self.memory_mib
 
     @property
@@ -79,30 +80,30 @@ class Job:
 
     pid: int
     wanted: float
-    """Processors it would use."""
+    """Processors that the process would use."""
     ran_s: float
-    """Processor time that it has had in its life."""
+    """Processor time that the process has used in total."""
     here_s: float
-    """Since it began on this node, or came to it."""
+    """Time since the process began or arrived on this node."""
     memory_mib: Natural
     has_moved: bool = False
     avoids: Natural = 0
-    """The node that it does not go to; 0: there is none."""
+    """The node that the process must not go to; 0: there is none."""
 
     @property
     def is_rested(self) -> bool:
-        """Whether it has run here for long enough."""
+        """Whether the process has run here for long enough."""
         return self.here_s >= (REST_S if self.has_moved else YOUNG_S)
 
     @property
     def price_s(self) -> float:
-        """How much time a move costs it."""
+        """How much time a move costs the process."""
         return MOVE_S + self.memory_mib / MOVED_MIB_S
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Move:
-    """What is to be done."""
+    """A move that the leveller has chosen."""
 
     job: Job
     node: int
@@ -110,9 +111,9 @@ class Move:
 
 
 def estimate_gain(job: Job, here: Load, there: Load) -> float:
-    """Return how many seconds a process is expected to gain by a move; 0 or less: it stays.
+    """Return how many seconds a process is expected to gain by a move; 0 or less: no move.
 
-    What has run for a while is expected to run for as long again.
+    A process that has run for a while is expected to run for as long again.
     """
     with_it = there.add(job.wanted, job.memory_mib)
     if not with_it.has_room or with_it.add(PHANTOM).cost * WORTH > here.cost:
@@ -134,9 +135,9 @@ def choose_move(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> 
 
 
 def choose_relief(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> Move | None:
-    """Return what leaves a node that is short of memory, for the one that has most.
+    """Return a move from a node that is short of memory to the node with most free memory.
 
-    It is the smallest process that is enough, or the largest.
+    The smallest process that frees enough memory moves, or else the largest process.
     """
     if here.has_room or not others:
         return None

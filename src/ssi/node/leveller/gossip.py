@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What each node knows of the others' loads, and how old that is: the nodes tell each other."""
+"""Gossip: the nodes tell each other the loads that they know, and the age of each load."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from ssi.common.nodes import MAX_NODE
 from ssi.node.leveller.choice import Load
 
 LISTENERS = 2
-"""So many others are told each time."""
+"""A node tells this many other nodes in each round."""
 
 WINDOW = 32
-"""So many nodes are told of, those of whom the news is freshest."""
+"""A message covers this many nodes: the nodes with the freshest news."""
 
 
 def limit_age(nodes: int) -> float:
-    """Return how old news may be: it needs longer to come round the more nodes there are."""
+    """Return how old news may be: news needs longer to spread among more nodes."""
     return 3.0 + 1.5 * math.log2(max(1, nodes))
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class News:
-    """What a node had to do at a time."""
+    """A node's load at one time."""
 
     load: Load
     seen_s: float
@@ -34,7 +34,7 @@ class News:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Told:
-    """The same as others are told it."""
+    """News in the form that other nodes receive."""
 
     node: Annotated[int, range(1, MAX_NODE + 1)]
     age_s: float
@@ -42,37 +42,37 @@ class Told:
 
 
 class Gossip:
-    """What is known here. Times are those of the caller's clock."""
+    """The loads that this node knows. Times are from the caller's clock."""
 
     def __init__(self, node: int) -> None:
         self._node = node
         self._known: dict[int, News] = {}
 
     def put(self, node: int, load: Load, seen_s: float) -> None:
-        """Take news unless fresher ones are known."""
+        """Record a load unless a fresher load is known."""
         known = self._known.get(node)
         if known is None or known.seen_s <= seen_s:
             self._known[node] = News(load, seen_s)
 
     def list_fresh(self, members: Collection[int], now_s: float) -> Mapping[int, News]:
-        """Return what is known of `members`, and not too old."""
+        """Return the news of `members` that is not too old."""
         oldest_s = now_s - limit_age(len(members))
         self._known = {node: news for node, news in self._known.items() if node in members}
         return {node: news for node, news in self._known.items() if news.seen_s >= oldest_s}
 
     def render(self, members: Collection[int], now_s: float) -> list[Told]:
-        """Return what others are told."""
+        """Return the news to send to other nodes."""
         fresh = self.list_fresh(members, now_s).items()
         latest = sorted(fresh, key=lambda one: one[1].seen_s, reverse=True)[:WINDOW]
         return [Told(node, round(now_s - news.seen_s, 2), news.load) for node, news in latest]
 
     def hear(self, told: Iterable[Told], now_s: float) -> None:
-        """Take what another node tells."""
+        """Record the news from another node."""
         for one in told:
             if one.node != self._node:
                 self.put(one.node, one.load, now_s - max(0.0, one.age_s))
 
     def choose_listeners(self, members: Collection[int]) -> list[int]:
-        """Return who is told this time."""
+        """Return the nodes to tell in this round."""
         others = sorted(set(members) - {self._node})
         return random.sample(others, min(LISTENERS, len(others)))

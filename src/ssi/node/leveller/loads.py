@@ -22,7 +22,7 @@ from ssi.node.leveller.measuring import Meter, has_ended
 
 TELL_S = 1.0
 SETTLES_S = 1.5
-"""A node that looks so long after a process was sent there sees it."""
+"""A node's measurement includes a process this long after the process was sent there."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -32,13 +32,13 @@ class Expected:
     sent_s: float
     node: int
     wanted: float
-    """Processors it would use."""
+    """Processors that the process would use."""
     pid: int | None
-    """Here, if it is one that begins, or stands for it: they end together."""
+    """For a new process, the local PID of the process or its ghost: the two end together."""
 
 
 class Loads:
-    """What is known."""
+    """The loads that this node knows."""
 
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self.meter = Meter()
@@ -60,15 +60,15 @@ class Loads:
         return {}
 
     def put(self, node: int, load: Load) -> None:
-        """Take what `node` has just said of itself."""
+        """Record the load that `node` has just reported."""
         self._gossip.put(node, load, time.monotonic())
 
     def expect(self, node: int, wanted: float, pid: int | None = None) -> None:
-        """Count what is on its way to `node` until that node can have seen it, or it has ended."""
+        """Count a process sent to `node` until that node can have seen it, or the process ends."""
         self._expected.append(Expected(time.monotonic(), node, wanted, pid))
 
     def forget_ended(self, beginning: int) -> None:
-        """Count no more what has ended since the last look, nor what process `beginning` was."""
+        """Drop the load of processes that ended since the last look, and of process `beginning`."""
         self.meter.forget_ended(beginning)
         self._expected = [
             one
@@ -77,7 +77,7 @@ class Loads:
         ]
 
     def list_all(self) -> dict[int, Load]:
-        """Return the nodes' loads, with what is on its way to them."""
+        """Return the nodes' loads, including processes that are on their way."""
         self._gossip.put(self._cluster.node, self.meter.load, self.meter.looked_s)
         fresh = self._gossip.list_fresh(self.members, time.monotonic())
         loads = {node: news.load for node, news in fresh.items()}
@@ -96,9 +96,9 @@ class Loads:
         return choice.choose_place(1.0, 0, self.list_all(), own) or own
 
     async def run(self) -> None:
-        """Tell one or two others each second what is known, until cancelled."""
+        """Send the known loads to one or two other nodes each second, until cancelled."""
         while True:
-            await asyncio.sleep(TELL_S)  # it is a rhythm
+            await asyncio.sleep(TELL_S)  # gossip is periodic
             self._gossip.put(self._cluster.node, self.meter.load, self.meter.looked_s)
             words = {"loads": self._gossip.render(self.members, time.monotonic())}
             listeners = self._gossip.choose_listeners(self.members)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What this node has to do, and which of its processes do it."""
+"""This node's load, and the processes that cause the load."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ssi.node.smallfiles import read_text
 PAGE_KIB = 4
 STAT = 4096
 QUIET = 0.1
-"""Of all processors: with less to do nobody is looked at."""
+"""A share of all processors: below this use, the meter examines no process."""
 
 KEPT, NEW = 5 / 8, 3 / 8
 """How an average goes on from one look to the next."""
@@ -26,7 +26,7 @@ VIRTUAL = "User Mode Linux"
 LOOP = 20000
 TRIES = 20
 REFERENCE_S = 0.0002
-"""What the loop takes on a processor of speed 1."""
+"""The time that the loop takes on a processor of speed 1."""
 
 # Fields of /proc/PID/stat behind the name.
 _STATE, _PARENT, _PAGES = 0, 1, 21
@@ -34,11 +34,11 @@ _STATE, _PARENT, _PAGES = 0, 1, 21
 
 @dataclasses.dataclass(slots=True)
 class Process:
-    """One of the userland, as it was seen last."""
+    """A process of the userland, as last seen."""
 
     pid: int
     file: int
-    """Its stat, which stays open: to read it again is one call."""
+    """The process's stat file, which stays open: each further read is one call."""
     parent: int = 0
     first_s: float = 0.0
     seen_s: float = 0.0
@@ -47,10 +47,10 @@ class Process:
     memory_mib: int = 0
 
     def look(self, now_s: float) -> None:
-        """Read how it fares; raises OSError when it is gone."""
+        """Update the process's figures; raises OSError when the process is gone."""
         fields = os.pread(self.file, STAT, 0).decode(errors="replace").rpartition(")")[2].split()
         ran_s = count_ran_s(fields)
-        # Who waits for a processor would use one.
+        # A process that waits for a processor would use a whole processor.
         want = 1.0 if fields[_STATE] == "R" else 0.0
         if self.seen_s:
             want = max(want, (ran_s - self.ran_s) / max(now_s - self.seen_s, 1 / HZ))
@@ -65,7 +65,7 @@ class Process:
 def measure_speed() -> float:
     """Return how fast a processor of this node is.
 
-    Virtual nodes have the processors of one host; what they measure is what else it does.
+    Virtual nodes share the processors of one host; they would measure only the host's other work.
     """
     if VIRTUAL in read_text("/proc/cpuinfo"):
         return 1.0
@@ -81,7 +81,7 @@ def measure_speed() -> float:
 def parse_meminfo(text: str) -> tuple[int, int]:
     """Return how much memory there is, and would be free without swap, in MiB.
 
-    While the kernel has files in memory it calls that available, and writes programs to the swap.
+    The kernel counts cached files as available memory, even while it swaps programs out.
     """
     parts = (line.partition(":") for line in text.splitlines())
     fields = {name: int(rest.split()[0]) for name, _, rest in parts}
@@ -96,7 +96,7 @@ def parse_busy(text: str) -> tuple[int, int]:
 
 
 def has_ended(pid: int) -> bool:
-    """Tell whether a process works no more, though its parent may not have heard of it."""
+    """Tell whether a process has ended, even if its parent has not reaped it."""
     try:
         return read_stat(pid)[_STATE] in "ZX"
     except OSError:
@@ -104,7 +104,7 @@ def has_ended(pid: int) -> bool:
 
 
 class Meter:
-    """Looks at this node."""
+    """Measures this node's load."""
 
     def __init__(self) -> None:
         self.speed = measure_speed()
@@ -115,7 +115,7 @@ class Meter:
         self.load = self._measure()
 
     def look(self, hidden: Collection[int]) -> None:
-        """Find out what there is to do, but for what `hidden` processes have."""
+        """Measure the load, without the `hidden` processes."""
         busy, passed = parse_busy(read_text("/proc/stat"))
         share = (busy - self._ticks[0]) / max(1, passed - self._ticks[1])
         self._ticks = busy, passed
@@ -128,9 +128,10 @@ class Meter:
 
     @property
     def young(self) -> float:
-        """What of the load has just begun, and may be over in a moment.
+        """The load of processes that have just begun, and may end in a moment.
 
-        Nothing leaves because of it, nor begins elsewhere; who may come is told of all there is.
+        No process leaves or begins elsewhere because of this load; nodes that may send a process
+        are told the whole load.
         """
         return sum(
             process.wanted
@@ -139,16 +140,16 @@ class Meter:
         )
 
     def forget_ended(self, beginning: int) -> None:
-        """Count no more what has ended since the last look, nor what process `beginning` was.
+        """Drop the load of processes that ended since the last look, and of process `beginning`.
 
-        They may have had much of the memory, too.
+        These processes may have had much of the memory, too.
         """
         wanting = [pid for pid, process in self.processes.items() if process.wanted]
         self._forget([pid for pid in wanting if pid == beginning or has_ended(pid)])
         self.load = self._measure()
 
     def close(self) -> None:
-        """Look at nobody any more."""
+        """Stop watching all processes."""
         self._forget(set(self.processes))
 
     def _measure(self) -> Load:
@@ -181,7 +182,7 @@ class Meter:
 
 
 def describe(process: Process, now_s: float, moved_s: float | None) -> Job:
-    """Return what is to be known of it to choose; `moved_s` is when it came here."""
+    """Return the figures of a process that a choice needs; `moved_s` is its arrival time."""
     begun_s = process.first_s if moved_s is None else moved_s
     return Job(
         process.pid, process.wanted, process.ran_s, now_s - begun_s, process.memory_mib,

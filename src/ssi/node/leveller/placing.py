@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where a program begins that somebody below bash-ll executes (native/levelled.c).
+"""The choice of a node for a program that a process below bash-ll executes (native/levelled.c).
 
-A file in the userland says when another node would serve a new process better, and which programs
-need not be asked about: those that were seen to use hardly any processor time. Without it, and for
-those, an exec is what it always is.
+A file in the userland exists when another node would serve a new process better. The file marks the
+programs that the library need not ask about: programs that were seen to use hardly any processor
+time. Without the file, and for the marked programs, an exec is an ordinary exec.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ BITS = 32768
 
 LOOK_S = 0.3
 WORKS_S = 0.1
-"""Processor time that a program worth asking about has by then, if it does not wait for more."""
+"""Processor time that a program worth asking about has used after LOOK_S, unless it is runnable."""
 
 FORGOTTEN_S = 300.0
-"""A program that was light is asked about again."""
+"""After this time the library asks again about a program that was light."""
 
 LOCAL = ("usr/bin/hostname", "usr/bin/uname", "usr/lib/ssi/command", "usr/bin/onnode")
 """Programs that always begin where they are called: they tell of the node, or ask its daemon."""
@@ -61,7 +61,7 @@ def find_local() -> Iterator[int]:
 
 
 def find_program(pid: int) -> int:
-    """Return the inode of a process's program; raises OSError. It may wait for the root."""
+    """Return the inode of a process's program; raises OSError. The call may wait for the root."""
     return Path(f"/proc/{pid}/exe").stat().st_ino
 
 
@@ -76,29 +76,29 @@ class Placement:
 
     node: int
     end: Callable[[], None]
-    """To be called when it has ended, if it began on another node."""
+    """To be called at the end of a program that began on another node."""
 
 
 class Placing:
-    """The file, and what is known of programs, by their inodes."""
+    """The file, and the observed behaviour of programs, by their inodes."""
 
     def __init__(self, file: Path = FILE) -> None:
         self._file = file
         self._light: dict[int, float] = {}
         """Until when a program is not asked about."""
         self._working: dict[int, float] = {}
-        """Until when one is not taken for light, whatever is seen of it."""
+        """Until when a program does not count as light, regardless of observations."""
         self._written: bytes | None = None
         self._tasks = Tasks()
         self._local: list[int] = []
         file.unlink(missing_ok=True)
 
     async def prepare(self) -> None:
-        """Find what never begins elsewhere, once the root is there."""
+        """Find the programs that never begin elsewhere, once the root is mounted."""
         self._local = await by_own_thread(lambda: list(find_local()))
 
     def update(self, *, asks: bool) -> None:
-        """Have the file say how things are."""
+        """Update the file, or remove the file if the library need not ask."""
         now_s = time.monotonic()
         self._light, self._working = (
             {inode: until_s for inode, until_s in known.items() if until_s > now_s}
@@ -129,12 +129,12 @@ class Placing:
             self.update(asks=True)
 
     def learn_working(self, inode: int) -> None:
-        """Note that a program is worth asking about: interpreters may be either."""
+        """Note that a program is worth asking about: an interpreter may be light or busy."""
         self._working[inode] = time.monotonic() + FORGOTTEN_S
         self._light.pop(inode, None)
 
     def begin(self, inode: int, pid: int, node: int, own: int) -> Placement:
-        """Return what is to be done, and learn from it."""
+        """Return a program's placement, and observe whether the program is light."""
         begun_s = time.monotonic()
         if node == own:
             self._tasks.spawn(self._watch(inode, pid))
@@ -145,7 +145,7 @@ class Placing:
 
     async def _watch(self, inode: int, pid: int) -> None:
         """Learn from a process that has just begun here."""
-        await asyncio.sleep(LOOK_S)  # what it does in that time is what is asked
+        await asyncio.sleep(LOOK_S)  # the process's work during this time is the measurement
         fields = ["Z", *["0"] * 20]
         with contextlib.suppress(OSError):
             fields = read_stat(pid)

@@ -12,7 +12,7 @@ from ssi.node.leveller.choice import Job, Load
 
 
 class Cause(enum.StrEnum):
-    """What has a process leave its node."""
+    """The reason why a process leaves its node."""
 
     BALANCE = "balance"
     MEMORY = "memory"
@@ -20,13 +20,13 @@ class Cause(enum.StrEnum):
 
 
 def describe_load(load: Load) -> str:
-    """Return how many processes share a processor, and what is free."""
+    """Return how many processes share a processor, and how much memory is free."""
     each = load.wanted / load.processors
     return f"{each:.1f} processes for each processor and {load.free_mib} MB free"
 
 
 def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
-    """Return why it left node `source`, whose load was `here`."""
+    """Return why a process left node `source`, whose load was `here`."""
     match cause:
         case Cause.BALANCE:
             return f"node{source} had {describe_load(here)}, this one {describe_load(there)}"
@@ -38,18 +38,18 @@ def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Standing:
-    """What is to be known of a process that stays."""
+    """The facts about a process that stays."""
 
     node: int
     is_on: bool
     is_subject: bool
     obstacles: list[str]
     job: Job | None
-    """None: it was not seen to work."""
+    """None: the meter has not seen the process work."""
 
 
 def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
-    """Return why it is left where it is."""
+    """Return why the leveller leaves a process on its node."""
     if not standing.is_on:
         return "the load leveller is off here (`loadlevel` shows and changes that)"
     if not standing.is_subject:
@@ -69,7 +69,7 @@ def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
 
 
 def compare_nodes(job: Job, node: int, loads: Mapping[int, Load]) -> str:
-    """Return why other nodes do not serve it better, or that one does."""
+    """Return why no other node serves a process better, or name the node that does."""
     others = {other: load for other, load in loads.items() if other != node}
     if not others or node not in loads:
         return "nothing is known of other nodes, or this one leaves"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The leveller of this node: it looks once a second, and has processes moved."""
+"""The leveller of this node, which measures the load once a second and moves processes."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ logger = logging.getLogger(__name__)
 LOOK_S = 1.0
 ASK_S = 2.0
 EMPTY_S = 60.0
-"""A node that leaves waits no longer than that for what moves away."""
+"""How long a node that leaves waits for its processes to move away."""
 AGAIN_S = 30.0
-"""Before a process is tried again that something has kept."""
+"""The delay before the leveller retries a process that could not move."""
 OTHERS_S = 5.0
-"""The same for one that is not levelled: its program may be registered meanwhile."""
+"""The delay for a process that is not levelled: its program may be registered meanwhile."""
 TRIES = 4
-"""So many processes are tried at a look."""
+"""The leveller tries this many processes after each measurement."""
 REMEMBERED = 1000
 PREPARE_S = 5.0
 """After its start a node has other things to do."""
@@ -70,11 +70,11 @@ class Arrival:
 
 
 CONNECTED = "it has TCP sockets: it moves only when it is told to"
-"""Who connects to its node's own address, or 127.0.0.1, would no longer find it."""
+"""After a move, a client of the node's own address, or of 127.0.0.1, would not find the process."""
 
 
 class Leveller:
-    """Levels this node's work with that of the others."""
+    """Levels this node's work with the other nodes' work."""
 
     def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
         self.loads = Loads(cluster, ics)
@@ -102,7 +102,7 @@ class Leveller:
 
     async def _watch(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)  # nothing tells of it
+            await asyncio.sleep(LOOK_S)  # no event reports the load
             self._look()
             self._looked.set()
             crowded = is_crowded(self._list_allowed(), self._cluster.node)
@@ -122,7 +122,7 @@ class Leveller:
         self.loads.meter.look(self._space.places.hidden)
 
     async def _improve(self) -> bool:
-        """Have one process moved, if that is worth it; tell whether one has left."""
+        """Move one process, if a move is worthwhile; tell whether a process has left."""
         setting = find_setting(self._cluster)
         own = self._cluster.node
         if not setting.includes(own) or not self.loads.meter.processes:
@@ -132,7 +132,7 @@ class Leveller:
         while tried < TRIES:
             loads = self.loads.list_all()
             if loads.pop(own, None) is None:
-                return False  # it leaves
+                return False  # this node is leaving
             here = self.loads.meter.load.add(-self.loads.meter.young)
             others = {node: load for node, load in loads.items() if setting.includes(node)}
             relief = choice.choose_relief(jobs, here, others)
@@ -162,13 +162,13 @@ class Leveller:
     def _leaves_parent(self, move: Move) -> bool:
         """Tell whether a process would go to the node that has its parent's ghost.
 
-        Nothing can stand for the parent there, so the process would get another one.
+        That node can have no stand-in for the parent, so the process would get another parent.
         """
         parent = self._space.places.bodies.find(parent_of(move.job.pid))
         return parent is not None and parent.home == move.node
 
     async def _may_move(self, pid: int) -> bool:
-        """Tell whether a process is levelled, and nothing keeps it; if not, it is let alone."""
+        """Tell whether a process is levelled and has no obstacle; if not, skip it for a while."""
         now_s = time.monotonic()
         if not await self._is_subject(pid):
             self._kept[pid] = now_s + OTHERS_S
@@ -199,7 +199,7 @@ class Leveller:
     def place(self, inode: int, pid: int) -> Placement:
         """Return where a program begins that process `pid` executes."""
         own = self._cluster.node
-        # What a shell has just done says nothing of what it does next.
+        # A shell's load before an exec says nothing about the load afterwards.
         self.loads.forget_ended(pid)
         loads = dict(self._list_allowed())
         if own in loads:
@@ -212,7 +212,7 @@ class Leveller:
         return self._placing.begin(inode, pid, node, own)
 
     async def _tell_began(self, node: int, pid: int, why: str) -> None:
-        """Have a node know why a process begins there."""
+        """Tell a node why a process begins there."""
         with contextlib.suppress(SsiError):
             await self._ics.ask(node, "level-began", {"pid": pid, "why": why}, within_s=ASK_S)
 
@@ -222,7 +222,7 @@ class Leveller:
         return {}
 
     def _is_at_home(self, pid: int) -> bool:
-        """Tell whether a process, and all that its kernel knows it by, is of this node and here.
+        """Tell whether a process, its parent, group and session are all of this node and here.
 
         Another node could have no stand-in for a parent whose ghost it has.
         """
@@ -237,7 +237,7 @@ class Leveller:
     # -- moves -----------------------------------------------------------------------------------
 
     async def _try(self, move: Move, here: Load, cause: Cause) -> bool:
-        """Offer a process to a node, and have it moved there; tell whether it has left."""
+        """Offer a process to a node, and move it there; tell whether the process has left."""
         job, node = move.job, move.node
         words = {"job": job, "here": here, "cause": cause}
         answer = await self._ics.ask(node, "level-offer", words, within_s=ASK_S)
@@ -279,7 +279,7 @@ class Leveller:
         self._arrivals[pid] = Arrival(time.monotonic(), is_subject, why)
 
     async def empty(self) -> None:
-        """Have all go elsewhere that can: this node is about to leave, unless all do."""
+        """Move all movable processes away before this node leaves, unless all nodes leave."""
         state = self._cluster.known
         if state is None or state.init.shutdown:
             return
@@ -293,7 +293,7 @@ class Leveller:
         self._space.ghosts.release()
 
     async def _find_obstacles(self, pid: int) -> list[str]:
-        """Return what keeps a process that nobody has told to move."""
+        """Return the obstacles to a move that no user has requested."""
         if found := await self._space.obstacles.find(pid):
             return found
         is_connected = await by_own_thread(lambda: self._space.connections.has_any(pid))
@@ -351,7 +351,7 @@ class Leveller:
 
 
 async def _prepare() -> None:
-    """Have CRIU find out about the kernel while there is time: the first move would wait for it."""
+    """Let CRIU probe the kernel while there is time: the first move would wait for the probe."""
     await asyncio.sleep(PREPARE_S)
     with contextlib.suppress(SsiError):
         await criu.learn_kernel()

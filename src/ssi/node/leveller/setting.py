@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whether the leveller works, where, and for whom: registers, and a file for later lives."""
+"""Whether the leveller works, where, on which processes: registers, and a file for later lives."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ NAMES = frozenset({ALL, EVERYTHING, *map(name_node, range(1, MAX_NODE + 1))})
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Setting:
-    """What has been set."""
+    """The leveller's setting."""
 
     values: Mapping[str, str]
     """The cluster's registers."""
@@ -45,7 +45,7 @@ class Setting:
 
     @property
     def takes_everything(self) -> bool:
-        """Whether all that users run is levelled."""
+        """Whether all users' processes are levelled."""
         return self.values.get(EVERYTHING) == ON
 
     def includes(self, node: int) -> bool:
@@ -54,18 +54,18 @@ class Setting:
 
 
 def parse_setting(text: str) -> dict[str, str]:
-    """Return the registers that the file says; what it cannot mean is left out."""
+    """Return the registers in the file; leave out invalid lines."""
     pairs = (line.partition("=") for line in text.splitlines())
     return {name: value for name, _, value in pairs if name in NAMES and value in {ON, OFF}}
 
 
 def find_setting(cluster: Cluster) -> Setting:
-    """Return what is set now."""
+    """Return the present setting."""
     return Setting(cluster.known.registers.values if cluster.known else {})
 
 
 async def change_setting(cluster: Cluster, name: str, value: str, file: Path = FILE) -> None:
-    """Set a register, in this life and those to come; raises SsiError."""
+    """Set a register, for this and later lives of the cluster; raises SsiError."""
     state = await cluster.commit("registers", "set", within_s=WITHIN_S, name=name, value=value)
     values = {key: one for key, one in state.registers.values.items() if key in NAMES}
     text = "".join(f"{key}={values[key]}\n" for key in sorted(values))
@@ -80,7 +80,7 @@ async def change_setting(cluster: Cluster, name: str, value: str, file: Path = F
 
 
 async def restore_setting(cluster: Cluster, file: Path = FILE) -> None:
-    """Have this life begin as the last one ended."""
+    """Restore the setting with which the cluster's last life ended."""
     state = await cluster.wait_known()
     if NAMES & state.registers.values.keys():
         return

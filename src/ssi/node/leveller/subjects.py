@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Whose processes are levelled: registered programs, what they start, and what is below bash-ll."""
+"""The levelled processes: registered programs, their descendants, and processes below bash-ll."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from ssi.node.smallfiles import read_bytes, read_text
 
 LIST = SYSROOT / "cluster/etc/loadlevellist"
 MARK = b"SSI_LOADLEVEL=1"
-"""In the environment of what is below bash-ll (native/bash-ll.c)."""
+"""In the environment of processes below bash-ll (native/bash-ll.c)."""
 SERVICE = (b"INIT_VERSION=", b"SSI_SERVICE=")
-"""In the environment of what the cluster's init has started, and no user."""
+"""In the environment of processes that the cluster's init, and not a user, has started."""
 
 GENERATIONS = 32
 
@@ -28,7 +28,7 @@ def parse_list(text: str) -> frozenset[str]:
 
 
 class Registered:
-    """The programs in loadlevellist; read again when it has changed."""
+    """The programs in loadlevellist; read again when the file has changed."""
 
     def __init__(self, path: Path = LIST) -> None:
         self._path = path
@@ -36,7 +36,7 @@ class Registered:
         self.programs: frozenset[str] = frozenset()
 
     def read(self) -> None:
-        """Look whether it has changed. It may wait for the root."""
+        """Read the file if it has changed. The call may wait for the root."""
         try:
             status = self._path.stat()
             stamp = status.st_mtime_ns, status.st_ino
@@ -52,7 +52,7 @@ def _read_environment(pid: int) -> list[bytes]:
 
 
 def is_users(pid: int) -> bool:
-    """Tell whether a user runs it, and not the cluster's init; False when it is gone."""
+    """Tell whether a user, not the cluster's init, runs a process; False if the process is gone."""
     try:
         words = _read_environment(pid)
     except OSError:
@@ -63,9 +63,10 @@ def is_users(pid: int) -> bool:
 def is_subject(
     pid: int, programs: frozenset[str], known: Collection[int], *, everything: bool
 ) -> bool:
-    """Tell whether a process is levelled, itself or with one that it descends from; raises OSError.
+    """Tell whether a process is levelled, itself or through an ancestor; raises OSError.
 
-    `known` were when they came here: their parents are elsewhere. `everything`: whatever users run.
+    The `known` processes were levelled when they arrived: their parents are elsewhere. With
+    `everything`, all users' processes are levelled.
     """
     if MARK in _read_environment(pid) or (everything and is_users(pid)):
         return True
@@ -79,7 +80,7 @@ def is_subject(
 
 
 def _list_names(pid: int) -> set[str]:
-    """Return what may be registered for a process: its program, or the script that it runs."""
+    """Return the names under which a process may be registered: its program, or its script."""
     program = os.readlink(f"/proc/{pid}/exe").removeprefix(str(SYSROOT))
     words = read_bytes(f"/proc/{pid}/cmdline").split(b"\0")[:2]
     return {program, *(os.fsdecode(word) for word in words)}

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What every member knows alike: the view, the cluster's init, its registers."""
+"""The replicated state: the view, the cluster's init, its registers."""

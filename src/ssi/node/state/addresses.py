@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's addresses that /etc/cvip.conf lists, besides those that the cluster began with."""
+"""The cluster addresses that /etc/cvip.conf lists, besides the addresses given at the start."""
 
 from __future__ import annotations
 
@@ -22,30 +22,30 @@ class Listed:
 
     address: str
     nodes: tuple[NodeNumber, ...] = ()
-    """Those that serve it; none are named: all."""
+    """The nodes that serve the address; empty for all nodes."""
 
     def __post_init__(self) -> None:
-        """Raise ProtocolError if a cluster cannot have it."""
+        """Raise ProtocolError if a cluster cannot have the address."""
         if not is_cluster_address(self.address):
             raise ProtocolError(f"{self.address!r:.40} is no address of a cluster")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Addresses:
-    """What the file says."""
+    """The contents of the file."""
 
     listed: tuple[Listed, ...] = ()
     faults: tuple[str, ...] = ()
-    """What is wrong in it, for people."""
+    """The errors in the file, in words for users."""
 
     def apply(self, message: Message, _: View) -> Addresses:
-        """Return what an operation makes of them, or raise ProtocolError."""
+        """Return the addresses after an operation, or raise ProtocolError."""
         wire.get_word(message, "do", ("list",))
         return wire.load(Addresses, message)
 
     def find_all(self, begun: Iterable[str]) -> dict[str, tuple[int, ...]]:
-        """Return the cluster's addresses, and which nodes serve each; none are named: all.
+        """Return the cluster addresses, and the nodes that serve each; empty for all nodes.
 
-        `begun` are those that the cluster began with.
+        `begun` are the addresses that the cluster was started with.
         """
         return {**dict.fromkeys(begun, ()), **{one.address: one.nodes for one in self.listed}}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's one init: its entries, runlevel, what has been run, and a shutdown under way."""
+"""The cluster's one init: its entries, runlevel, finished entries, and a shutdown under way."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ssi.node.state.view import View
 
 
 class How(enum.StrEnum):
-    """What becomes of the nodes."""
+    """The nodes' action at the end of a shutdown."""
 
     POWEROFF = "poweroff"
     HALT = "halt"
@@ -72,7 +72,7 @@ class Init:
         return Mark(entry.id, 0 if entry.is_of_cluster else node, "/".join(life))
 
     def apply(self, message: Message, view: View) -> Init:
-        """Return what an operation makes of it, or raise ProtocolError."""
+        """Return init's state after an operation, or raise ProtocolError."""
         operation = wire.get_text(message, "do")
         match operation:
             case "inittab":
@@ -93,7 +93,7 @@ class Init:
                 raise ProtocolError(f"unknown operation {operation!r:.40}")
 
     def _plan(self, shutdown: Shutdown | None) -> Init:
-        # From one that has begun there is no way back.
+        # A shutdown that has begun cannot be cancelled or replaced.
         if self.shutdown and self.shutdown.phase is not Phase.PLANNED:
             return self
         return dataclasses.replace(self, shutdown=shutdown)

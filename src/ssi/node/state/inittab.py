@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""/etc/inittab.ssi: what the cluster's one init runs.
+"""/etc/inittab.ssi: the entries that the cluster's one init runs.
 
 The lines are inittab's, ``id:runlevels:action:process``. An action may say where, after an ``@``:
-``init`` (the init node, which is also what nothing means), ``all`` (every node), or node numbers
-such as ``1-3,7``. The process of the action ``service`` is names of the distribution's services.
+``init`` (the init node, the default), ``all`` (every node), or node numbers such as ``1-3,7``. The
+process of the action ``service`` is names of the distribution's services.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ LEVELS = "0123456S"
 DEFAULT_LEVEL = "3"
 
 BEFORE = ("sysinit", "boot", "bootwait")
-"""Run once in the life of the cluster, or of a node for those that are run on nodes."""
+"""These actions run once in the cluster's life, or once a boot for entries that run on nodes."""
 WAITED = ("sysinit", "bootwait", "wait")
-"""What comes later in the file waits for these."""
+"""Later entries in the file wait for these actions."""
 IN_LEVEL = ("wait", "once", "respawn")
 AT_TIMES = ("ctrlaltdel", "shutdown")
 ACTIONS = (*BEFORE, *IN_LEVEL, *AT_TIMES, "service", "initdefault", "off")
@@ -31,7 +31,7 @@ ACTIONS = (*BEFORE, *IN_LEVEL, *AT_TIMES, "service", "initdefault", "off")
 MAX_ENTRIES = 500
 
 CONSOLE = "con:S12345:respawn@all:/sbin/agetty --noclear -L ${CONSOLE#/dev/} 115200 xterm-256color"
-"""What a root without inittab.ssi has: a login on each console."""
+"""The entry for a root without inittab.ssi: a login on each console."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Entry:
 
     @classmethod
     def load(cls, message: Message) -> Entry:
-        """Read it from a message, or raise ProtocolError."""
+        """Read an entry from a message, or raise ProtocolError."""
         entry = wire.load(cls, message)
         try:
             _check_id(entry.id)
@@ -56,24 +56,24 @@ class Entry:
         return entry
 
     def is_in(self, level: str) -> bool:
-        """Tell whether it belongs to runlevel `level`; without runlevels it belongs to all."""
+        """Tell whether the entry belongs to `level`; an entry without runlevels belongs to all."""
         return not self.levels or level in self.levels
 
     def is_for(self, node: int, init_node: int | None) -> bool:
-        """Tell whether `node` runs it."""
+        """Tell whether `node` runs the entry."""
         if self.where == "init":
             return node == init_node
         return self.where == "all" or node in parse_nodes(self.where)
 
     @property
     def is_of_cluster(self) -> bool:
-        """Whether it runs once in the cluster rather than once a node."""
+        """Whether the entry runs once in the cluster rather than once a node."""
         return self.where == "init"
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Inittab:
-    """The whole file. `faults` are the lines that are none, with the reason."""
+    """The whole file. `faults` are the invalid lines, with the reason."""
 
     entries: tuple[Entry, ...]
     faults: tuple[str, ...] = ()
@@ -138,7 +138,7 @@ def _parse_line(line: str) -> Entry:
 
 
 def parse_inittab(text: str) -> Inittab:
-    """Return what is in `text`. Lines that are none are left out and told."""
+    """Return the entries in `text`. Invalid lines are left out and reported as faults."""
     entries: dict[str, Entry] = {}
     faults = []
     for number, line in enumerate(split_lines(text), 1):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""What keepalive keeps running: registered programs, and what operations make of their slots."""
+"""Keepalive's replicated state: registered programs, and the operations on their slots."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from ssi.node.state.view import LIMIT, NodeState, View
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Keepalive:
-    """All of it. `revision` grows with each change that outlives this life of the cluster."""
+    """Keepalive's state. `revision` grows with each change that outlives the cluster's life."""
 
     mode: Mode = Mode.ON
     most: Annotated[int, range(1, MAX_SLOTS + 1)] = MAX_SLOTS
     programs: Mapping[str, Program] = dataclasses.field(default_factory=dict)
-    """By their names."""
+    """The programs by their names."""
     slots: tuple[Slot, ...] = ()
     runs: Natural = 0
     revision: Natural = 0
-    """0 until the init node has read what is registered."""
+    """0 until the init node has read the registrations."""
     saved: Natural = 0
     """The revision that is on the root."""
 
     def program_of(self, slot: Slot) -> Program:
-        """Return what runs in `slot`."""
+        """Return the program of `slot`."""
         return self.programs[slot.program]
 
     def find_run(self, run: int) -> Slot | None:
@@ -38,7 +38,7 @@ class Keepalive:
         return next((slot for slot in self.slots if slot.run == run), None)
 
     def mates_of(self, slot: Slot) -> tuple[Slot, ...]:
-        """Return the other slots of its group."""
+        """Return the other slots in the group of `slot`."""
         group = self.program_of(slot).group
         if not group:
             return ()
@@ -48,19 +48,19 @@ class Keepalive:
         )  # fmt: skip
 
     def apply(self, message: Message, view: View) -> Keepalive:
-        """Return what an operation makes of it, or raise ProtocolError."""
+        """Return the state after an operation, or raise ProtocolError."""
         operation = wire.get_word(message, "do", _OPERATIONS.keys())
         return _OPERATIONS[operation](self, message, view)
 
     # -- slots -----------------------------------------------------------------------------------
 
     def put(self, slot: Slot) -> Keepalive:
-        """Return it with `slot` in place of the one of that number."""
+        """Return the state with `slot` in place of the slot of that number."""
         slots = tuple(slot if slot.number == other.number else other for other in self.slots)
         return dataclasses.replace(self, slots=slots)
 
     def add(self, slot: Slot) -> Keepalive:
-        """Return it with one more, whose number is the lowest that is free."""
+        """Return the state with one more slot, which gets the lowest free number."""
         used = {other.number for other in self.slots}
         number = next(number for number in range(1, MAX_SLOTS + 2) if number not in used)
         runs = self.runs + bool(slot.pid)
@@ -69,7 +69,7 @@ class Keepalive:
         return dataclasses.replace(self, slots=slots, runs=runs)
 
     def remove(self, numbers: Collection[int]) -> Keepalive:
-        """Return it without the slots of these numbers."""
+        """Return the state without the slots of these numbers."""
         slots = tuple(slot for slot in self.slots if slot.number not in numbers)
         if slots == self.slots:
             return self
@@ -85,7 +85,7 @@ class Keepalive:
     def order(
         self, numbers: Collection[int], view: View, state: SlotState, idle: SlotState | None
     ) -> Keepalive:
-        """Have slots end, or be `idle` if nobody holds them."""
+        """Order slots to end by setting `state`; a slot that no node holds becomes `idle`."""
         ordered = self
         for slot in self.slots:
             if slot.number in numbers and slot.state is not SlotState.LEAVING:
@@ -126,7 +126,7 @@ def _register(now: Keepalive, message: Message, _: View) -> Keepalive:
 
 
 def _grow(now: Keepalive, message: Message, _: View) -> Keepalive:
-    """Of a program that runs on each node there are `count` instances."""
+    """Add an instance, up to `count`, to a program that runs on each node."""
     name, count = wire.get_text(message, "program"), wire.get_int(message, "count", 1, LIMIT)
     mine = [slot for slot in now.slots if slot.program == name]
     if any(slot.state is SlotState.LEAVING for slot in mine):
@@ -138,7 +138,7 @@ def _grow(now: Keepalive, message: Message, _: View) -> Keepalive:
 
 
 def _place(now: Keepalive, message: Message, view: View) -> Keepalive:
-    """A node is to run it, or to follow the process that is there; `run` is the one before."""
+    """Give a slot to a node, which starts or follows the process; `run` is the previous run."""
     slot = _find_slot(now, message)
     node, boot = wire.get_int(message, "node", 1, LIMIT), wire.get_text(message, "boot")
     run = wire.get_int(message, "run", 0, LIMIT)
@@ -160,7 +160,7 @@ def _place(now: Keepalive, message: Message, view: View) -> Keepalive:
 
 
 def _start(now: Keepalive, message: Message, _: View) -> Keepalive:
-    """It runs, as this process."""
+    """Record the process of a run."""
     slot = _find_held(now, message)
     if slot is None:
         return now
@@ -174,7 +174,7 @@ def _start(now: Keepalive, message: Message, _: View) -> Keepalive:
 
 
 def _end(now: Keepalive, message: Message, view: View) -> Keepalive:
-    """It has ended; `left` if that was wanted, or its node's doing."""
+    """Record the end of a run; `left` if the end was requested, or caused by the run's node."""
     slot = _find_held(now, message)
     if slot is None:
         return now
@@ -189,16 +189,16 @@ def _end(now: Keepalive, message: Message, view: View) -> Keepalive:
     program, time = now.program_of(slot), wire.get_number(message, "time")
     ended = _judge(free, program, wire.get_int(message, "status", UNKNOWN, 255), time)
     if not slot.begun or time - slot.started < program.respawn_s:
-        # One that ends sooner than it should waits as long as it should have lived.
+        # A program that ends within its respawn time waits that long for its restart.
         ended = dataclasses.replace(ended, wait_until=time + program.respawn_s)
     left = now.put(ended)
     return _end_mates(left, ended, view) if program.critical else left
 
 
 def _drop(now: Keepalive, message: Message, view: View) -> Keepalive:
-    """Slots are registered no more; with `kill` their programs are ended first."""
+    """Deregister slots; with `kill` their programs are stopped first."""
     numbers = set(wire.get_ints(message, "slots", 1, LIMIT))
-    # A program that runs on each node does so, or is not registered.
+    # A program that runs on each node is deregistered as a whole.
     whole = {
         slot.program for slot in now.slots
         if slot.number in numbers and now.program_of(slot).spread is Spread.EACH
@@ -211,10 +211,10 @@ def _drop(now: Keepalive, message: Message, view: View) -> Keepalive:
 
 
 def _clear(now: Keepalive, message: Message, view: View) -> Keepalive:
-    """Forget errors, and have what is down run again; with `kill` also what runs."""
+    """Forget errors, and restart programs that are down; with `kill` also running programs."""
     numbers = set(wire.get_ints(message, "slots", 1, LIMIT))
     cleared = now
-    # What is down with its group runs again with it.
+    # A program that is down with its group restarts with the group.
     mates = {m.number for s in now.slots if s.number in numbers for m in now.mates_of(s)}
     for slot in now.slots:
         if slot.number in numbers or (slot.number in mates and slot.state is SlotState.DOWN):
@@ -246,7 +246,7 @@ def _note_saved(now: Keepalive, message: Message, _: View) -> Keepalive:
 
 
 def _end_mates(now: Keepalive, slot: Slot, view: View) -> Keepalive:
-    """With a critical member the whole group ends, and it runs again or is down with it."""
+    """Stop a critical member's whole group, which restarts or stays down with that member."""
     down = slot.state is SlotState.DOWN
     numbers = {mate.number for mate in now.mates_of(slot)}
     state, idle = (SlotState.ENDING, SlotState.DOWN) if down else (SlotState.SHUTDOWN, None)
@@ -254,7 +254,7 @@ def _end_mates(now: Keepalive, slot: Slot, view: View) -> Keepalive:
 
 
 def _judge(slot: Slot, program: Program, status: int, time: float) -> Slot:
-    """Return what comes after an end that nobody wanted."""
+    """Return the slot after an unrequested end of its program."""
     anew = not slot.errors or time - slot.first_died > program.probation_s
     errors = 1 if anew else slot.errors + 1
     too_many = errors >= program.max_errors

@@ -16,15 +16,15 @@ from ssi.common.wire import Message
 from ssi.node.state.view import View
 
 MAX_PORTS = 100
-"""Of one node: those of all nodes are in one message of corosync."""
+"""Ports of one node: the ports of all nodes must fit one message of corosync."""
 
 
 ALL, ALL_IPV4, ALL_IPV6 = "", "0.0.0.0", "::"
-"""Stand for all of the cluster's addresses, or all of a kind."""
+"""Wildcards for all cluster addresses, or all addresses of one family."""
 
 
 class Protocol(enum.StrEnum):
-    """What is balanced."""
+    """The protocols that the director balances."""
 
     TCP = "tcp"
     UDP = "udp"
@@ -39,19 +39,19 @@ class Port:
 
 
 Ports = Mapping[str, tuple[Port, ...]]
-"""By the address, or what stands for several."""
+"""Ports by address or wildcard."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Listening:
-    """The ports of one node; `boot` names its life."""
+    """The ports of one node; `boot` is the node's boot ID."""
 
     node: NodeNumber
     boot: str
     ports: Ports
 
     def __post_init__(self) -> None:
-        """Raise ProtocolError if there are too many."""
+        """Raise ProtocolError if there are too many ports."""
         if (count := sum(map(len, self.ports.values()))) > MAX_PORTS:
             raise ProtocolError(f"node{self.node} listens on {count} ports")
 
@@ -63,19 +63,19 @@ class Listeners:
     nodes: tuple[Listening, ...] = ()
 
     def apply(self, message: Message, view: View) -> Listeners:
-        """Return what an operation makes of them, or raise ProtocolError."""
+        """Return the listeners after an operation, or raise ProtocolError."""
         wire.get_word(message, "do", ("listen",))
         told = wire.load(Listening, message)
         others = [one for one in self.list_living(view) if one.node != told.node]
         return Listeners((*others, told) if told.ports else tuple(others))
 
     def ports_of(self, node: int, boot: str) -> Ports:
-        """Return the ports of a node in this life of its."""
+        """Return the ports of a node in the given boot."""
         found = [one.ports for one in self.nodes if (one.node, one.boot) == (node, boot)]
         return found[0] if found else {}
 
     def list_living(self, view: View) -> list[Listening]:
-        """Return those of nodes that live."""
+        """Return the ports of the living nodes."""
         return [
             one
             for one in self.nodes

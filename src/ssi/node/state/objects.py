@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Objects that several nodes use: on which node each is, the same on every member.
+"""Objects that several nodes use: the home of each object, the same on every member.
 
-When a life of a node is over, an heir makes anew what it had (porter/taking.py); until then nobody
-has its names. FIFOs are free at once, for who uses them.
+When a node has died, an heir recreates the node's objects (porter/taking.py); until then no node
+can claim their names. A dead node's FIFOs are free at once, for the nodes that use them.
 """
 
 from __future__ import annotations
@@ -21,24 +21,26 @@ from ssi.node.state.view import View
 
 
 class Table(enum.StrEnum):
-    """What there is: of each kind the homes of all, by their names."""
+    """The tables: each table has the homes of one kind of object, by name."""
 
     FIFO = "fifo"
-    """Those that are open, by their files (rootfiles.py)."""
+    """Open FIFOs, by their files (rootfiles.py)."""
     GATHERING = "gathering"
-    """FIFOs whose home has taken over from a dead one, and has not got all ends yet."""
+    """FIFOs whose home has taken over from a dead home, and has not got all ends yet."""
     QUEUE = "queue"
     """POSIX message queues, by their names as in an URL."""
     KEY = "key"
-    """Objects of System V IPC that have one."""
+    """Objects of System V IPC that have a key."""
     MOVED = "moved"
-    """Objects of System V IPC whose first home is dead: of others the identifier tells."""
+    """Objects of System V IPC whose first home is dead: other objects' identifiers name the
+    home."""
     RANGE = "range"
-    """Of identifiers of System V IPC: the life of a node that gives them, until it is taken."""
+    """Ranges of System V IPC identifiers: the node and boot that gives them, until an heir takes
+    over."""
     TAKER = "taker"
-    """Who makes anew what a life had that is over, until that is done; by its boot ID."""
+    """The node that is recreating a dead home's objects, by the dead home's boot ID."""
     HEIR = "heir"
-    """Who has taken what a life had that is over: the oldest first."""
+    """The node that has taken a dead home's objects: the oldest entry first."""
 
 
 _FILE = r"[0-9a-f]{1,2}(-[0-9a-f]{8}){1,8}"
@@ -51,10 +53,10 @@ _NAMES = {
 }  # fmt: skip
 
 MOST = dict.fromkeys(Table, 2000) | {Table.QUEUE: 1000, Table.HEIR: 64}
-"""At once: with their homes all of them fit one message of corosync."""
+"""Entries at a time: all entries with their homes fit one message of corosync."""
 
 FREE_AT_ONCE = {Table.FIFO, Table.GATHERING, Table.TAKER}
-"""A dead node's go to the next who claims them."""
+"""In these tables a dead node's entry goes to the next node that claims the entry."""
 INHERITED = (Table.QUEUE, Table.KEY, Table.MOVED)
 
 
@@ -67,18 +69,18 @@ def check_name(table: Table, name: str) -> str:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Home:
-    """A node, in one of its lives."""
+    """A node, in one of its boots."""
 
     node: NodeNumber
     boot: str
 
     @property
     def owner(self) -> int:
-        """What porters call it."""
+        """The number by which porters know this home."""
         return zlib.crc32(self.boot.encode()) & 0xFFFFFF00 | self.node
 
     def is_alive(self, view: View) -> bool:
-        """Tell whether this life of the node has not ended."""
+        """Tell whether this boot of the node has not ended."""
         return self.node in view.alive and view.boot_of(self.node) == self.boot
 
 
@@ -87,22 +89,25 @@ Homes = Mapping[str, Home]
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Objects:
-    """All that is known of them."""
+    """The homes of all objects."""
 
     homes: Mapping[Table, Homes] = dataclasses.field(
         default_factory=lambda: {table: {} for table in Table}
     )
 
     def list_dead(self, view: View) -> list[Home]:
-        """Return the lives that are over, and whose objects nobody has taken yet."""
+        """Return the dead homes whose objects no heir has taken yet."""
         return [home for home in self.homes[Table.RANGE].values() if not home.is_alive(view)]
 
     def is_moving(self, table: Table, name: str, view: View) -> bool:
-        """Tell whether an object's home is dead, and an heir may make it anew."""
+        """Tell whether an object's home is dead, and an heir may recreate the object."""
         return table not in FREE_AT_ONCE and self.homes[table].get(name) in self.list_dead(view)
 
     def follow(self, home: Home, view: View) -> Home | None:
-        """Return who has now what `home` had: it may be dead and not taken yet; None: nobody."""
+        """Return the present home of the objects of `home`, or None.
+
+        The present home may be dead and still without an heir.
+        """
         while not home.is_alive(view) and home not in self.homes[Table.RANGE].values():
             if home.boot not in self.homes[Table.HEIR]:
                 return None
@@ -110,7 +115,7 @@ class Objects:
         return home
 
     def apply(self, message: Message, view: View) -> Objects:
-        """Return what an operation makes of them. One that cannot be done changes nothing."""
+        """Return the objects after an operation. An impossible operation changes nothing."""
         home, operation = wire.load(Home, message), wire.get_text(message, "do")
         if operation == "take":
             return self._take(message, home, view)
@@ -142,7 +147,7 @@ class Objects:
         return Objects(homes)
 
     def _take(self, message: Message, heir: Home, view: View) -> Objects:
-        """`heir` has made anew what could be, of all that dead ones had."""
+        """Record that `heir` has recreated as many of the dead homes' objects as possible."""
         named = [wire.load(Home, one) for one in wire.get_objects(message, "dead")]
         takers, over = self.homes[Table.TAKER], self.list_dead(view)
         dead = [one for one in named if one in over and takers.get(one.boot) == heir]

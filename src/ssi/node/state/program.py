@@ -35,9 +35,9 @@ class Spread(enum.StrEnum):
 
     FREE = "free"
     APART = "apart"
-    """No two of them are on one node."""
+    """No two instances are on one node."""
     EACH = "each"
-    """One is on each node that they may run on."""
+    """One instance is on each node that the program may run on."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -45,34 +45,34 @@ class Program:
     """One registration."""
 
     name: str
-    """Given by who registers it: the same request is never done twice."""
+    """Chosen by the registering ssid, so that the same request is never applied twice."""
     path: str
     args: tuple[str, ...] = ()
     user: str = "root"
     as_group: str = ""
     """The Unix group; empty for the user's own."""
     log: str = ""
-    """A file of the root that gets what it says."""
+    """A file of the root that gets the program's output."""
     group: str = ""
-    """That of keepalive: its members run on one node."""
+    """The keepalive group, whose programs run on one node."""
     critical: bool = False
-    """Whether its group ends with it."""
+    """Whether the group ends with this program."""
     nodes: str = EVERYWHERE
     favoured: Natural = 0
     backups: tuple[NodeNumber, ...] = ()
     policy: Policy = Policy.LAST
     spread: Spread = Spread.FREE
     floats: bool = False
-    """Whether it may be moved while it runs."""
+    """Whether the running program may be moved."""
     probation_s: float = 300.0
     max_errors: Natural = 10
     term_wait_s: float = 2.0
     respawn_s: float = 1.0
     term_signal: Annotated[int, range(1, signal.NSIG)] = signal.SIGTERM
     down: int = NEVER
-    """The exit status with which it says that it is to stay down."""
+    """The exit status with which the program asks to stay down."""
     reject: int = NEVER
-    """The one with which it says that it can't run on this node."""
+    """The exit status with which the program says that it can't run on this node."""
 
     def __post_init__(self) -> None:
         texts = (self.name, self.path, self.user, self.as_group, self.log, self.group, *self.args)
@@ -85,5 +85,5 @@ class Program:
                 raise ProtocolError(str(error)) from error
 
     def may_run_on(self, node: int) -> bool:
-        """Tell whether it is allowed there."""
+        """Tell whether the program is allowed on `node`."""
         return self.nodes == EVERYWHERE or node in parse_nodes(self.nodes)

@@ -13,18 +13,18 @@ from ssi.common.wire import Message
 
 MAX_REGISTERS = 1000
 MAX_VALUE = 512
-"""Characters: with names, all of them together fit one message of corosync."""
+"""Characters: all values with their names fit one message of corosync."""
 MAX_NUMBER = 2**62
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Registers:
-    """All of them."""
+    """All registers."""
 
     values: Mapping[str, str] = dataclasses.field(default_factory=dict)
 
     def apply(self, message: Message) -> Registers:
-        """Return what an operation makes of them. One that cannot be done changes nothing."""
+        """Return the registers after an operation. An impossible operation changes nothing."""
         name, operation = check_name(wire.get_text(message, "name")), wire.get_text(message, "do")
         match operation:
             case "set":
@@ -47,12 +47,12 @@ class Registers:
         return Registers({**self.values, name: value})
 
     def dump(self) -> Message:
-        """Return them as a message."""
+        """Return the registers as a message."""
         return dict(self.values)
 
     @classmethod
     def load(cls, message: Message) -> Registers:
-        """Read them from a message, or raise ProtocolError."""
+        """Read the registers from a message, or raise ProtocolError."""
         return cls({check_name(name): wire.get_text(message, name) for name in message})
 
 
@@ -64,5 +64,5 @@ def check_name(name: str) -> str:
 
 
 def parse_number(value: str) -> int | None:
-    """Return the whole number that `value` is, None if it is none."""
+    """Return the integer in `value`, None if `value` is not an integer."""
     return int(value) if re.fullmatch(r"-?[0-9]{1,19}", value) else None

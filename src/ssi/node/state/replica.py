@@ -1,21 +1,21 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""State that every member has: operations in one order, and a copy of it all for who joins.
+"""State that every member has: operations in one order, and a full copy for a joining member.
 
-Pure: it is told what the group delivers and returns what is to be sent. All members get the same
-messages and changes in the same order.
+A replica is pure: it receives the group's deliveries and returns the messages to send. All members
+get the same messages and changes in the same order.
 
-Who does not know the state asks (`ask`), and keeps the operations that come. The lowest member that
-knows it answers (`state`); of the operations kept, those are applied that the answer does not
-contain. Whoever cannot be sure of its state (it has lost others and found them again) forgets it
-and asks as well.
+A member that does not know the state asks (`ask`), and keeps the operations that arrive. The lowest
+member that knows the state answers (`state`). The asker applies the kept operations that the answer
+does not contain. A member that has lost other members and found them again cannot be sure of its
+state: that member forgets the state and asks as well.
 
-If nobody knows it any more, as all daemons have died at once, each still has what it had saved. A
-voter that asks hears from each ignorant member how far it had come (`ignorant`). When all have said
-so, and the ring has no other, the voter that had come furthest begins from there (`begin`). The
-first voter of a cluster begins with nothing.
+If all daemons have died at once, no member knows the state, but each member still has its saved
+copy. Each ignorant member tells an asking voter how far that copy had come (`ignorant`). When all
+members have answered, and the ring has no other node, the voter that had come furthest begins from
+its copy (`begin`). The first voter of a cluster begins with an empty state.
 
-A member says how far it has come (`seen`) once that is saved. What all living nodes have seen can
-no longer be lost while one of them lives.
+A member reports how far it has come (`seen`) once that state is saved. An operation that all living
+nodes have seen can no longer be lost while one of these nodes lives.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ MAX_RUN = 2**63
 
 @dataclasses.dataclass(frozen=True)
 class Machine(Generic[S]):
-    """What a state is: its type as in a message, where it begins, what an operation makes of it.
+    """A state machine: the state's type in a message, the first state, and the operations.
 
-    `apply(state, sender, operation)` must depend on nothing else; it raises ProtocolError for what
-    is no operation.
+    `apply(state, sender, operation)` must depend on nothing else; `apply` raises ProtocolError for
+    an invalid operation.
     """
 
     kind: type[S]
@@ -50,7 +50,7 @@ class Machine(Generic[S]):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Snapshot(Generic[S]):
-    """A state, how many operations made it, and the last one of each sender: its run and number.
+    """A state, its count of operations, and run and number of each sender's last operation.
 
     A later run of a sender has a higher number than an earlier one.
     """
@@ -61,14 +61,14 @@ class Snapshot(Generic[S]):
 
     @classmethod
     def load(cls, machine: Machine[S], message: Message) -> Snapshot[S]:
-        """Read it from a message, or raise ProtocolError."""
+        """Read a snapshot from a message, or raise ProtocolError."""
         return cls(
             wire.get(message, "state", machine.kind), wire.get(message, "index", Natural),
             wire.get(message, "marks", Mapping[NodeNumber, tuple[Natural, ...]]),
         )  # fmt: skip
 
     def apply(self, machine: Machine[S], sender: int, message: Message) -> Snapshot[S]:
-        """Return what an operation makes of it; one that was applied before changes nothing."""
+        """Return the snapshot after an operation; a repeated operation changes nothing."""
         number = wire.get_int(message, "number", 1, MAX_SERIAL)
         mark = wire.get_int(message, "run", 0, MAX_RUN), number
         if mark <= self.marks.get(sender, (-1, 0)):
@@ -84,34 +84,35 @@ class Replica(Generic[S]):
         self._me = me
         self._machine = machine
         self._saved = saved
-        """What was known before; all there is if the others have forgotten, too."""
+        """The state that was known before; the fallback if all other members have forgotten too."""
         self.known: Snapshot[S] | None = None
-        """What is so; None while it is not known."""
+        """The present state; None while the state is not known."""
         self.seen: dict[int, int] = {}
-        """How far each member that knows the state has come, as it said itself."""
+        """How far each member that knows the state has come, by the member's own report."""
         self._voter = self._founder = False
         self._ring: frozenset[int] = frozenset()
         self._members: frozenset[int] = frozenset()
         self._since: list[tuple[int, Message]] = []
         """Operations that have come while the state is not known."""
         self._serial = 0
-        """Of our request; a change of the group makes it void, and another is made."""
+        """The number of this member's request; after a change of the group the member asks
+        again."""
         self._askers: dict[int, int] = {}
-        """Requests of others since the last change, not answered as far as we know."""
+        """Other members' requests since the last change, not known to be answered."""
         self._ignorant: dict[int, tuple[bool, int]] = {}
-        """Who has heard our request and does not know: whether it votes, how far it had come."""
+        """For each ignorant member that received the request: whether it votes, its saved index."""
         self._begun = False
-        """Somebody has begun since the last change."""
+        """A member has begun since the last change."""
         self._begin_sent = 0
 
-    # -- what happens ----------------------------------------------------------------------------
+    # -- events ------------------------------------------------------------------------------------
 
     def change(
         self, members: frozenset[int], left: frozenset[int], joined: frozenset[int], *, firm: bool
     ) -> list[Message]:
-        """The group has changed; return what is to be sent.
+        """Handle a change of the group; return the messages to send.
 
-        Not `firm`: what others did meanwhile may count for more than what we know.
+        Not `firm`: other members' operations in the meantime may supersede this member's state.
         """
         self._members = members
         self._askers = {}
@@ -123,7 +124,7 @@ class Replica(Generic[S]):
         return [] if self.known else self._ask()
 
     def learn(self, *, voter: bool, founder: bool, ring: frozenset[int]) -> list[Message]:
-        """These are facts now: whether this node votes, is the first to, and who is in the ring."""
+        """Record whether this node votes, is the first voter, and which nodes are in the ring."""
         news = voter and not self._voter
         self._voter, self._founder, self._ring = voter, founder, ring
         if self.known or not self._members:
@@ -131,13 +132,13 @@ class Replica(Generic[S]):
         return self._ask() if news else self._begin_if_due()
 
     def ask_again(self) -> list[Message]:
-        """Some time has passed; return what is to be sent once more, nothing if all is well."""
+        """Return the request to repeat after a delay; no message if all is well."""
         if self.known or not self._members:
             return []
         return [self._request(urgent=True)]
 
     def deliver(self, sender: int, message: Message) -> list[Message]:
-        """A message has come, in its place in the order; return what is to be sent."""
+        """Handle the next message in the group's order; return the messages to send."""
         kind = wire.get_text(message, "is")
         match kind:
             case "do":
@@ -178,7 +179,7 @@ class Replica(Generic[S]):
         if joiner != self._me:
             self.seen.pop(joiner, None)
         if self.known:
-            # An urgent one was not answered in time: the lowest is not who we think it is.
+            # An urgent request was not answered in time: `lowest` may name the wrong member.
             lowest = min(self.seen.keys() | {self._me})
             mine = joiner != self._me and (urgent or lowest == self._me)
             return [self._answer(joiner, serial)] if mine else []
@@ -232,9 +233,9 @@ class Replica(Generic[S]):
         if self.known or not self._voter or self._begin_sent == self._serial:
             return []
         if self._me not in self._ignorant:
-            return []  # our own request has not come yet, or it was made without a vote
+            return []  # this member's request has not arrived yet, or was made without a vote
         if not self._founder:
-            # A node of the ring whose daemon is away may be the one that has come furthest.
+            # A node of the ring whose daemon is away may have come furthest.
             if not (self._ignorant.keys() >= self._members >= self._ring):
                 return []
             voters = {n: index for n, (voter, index) in self._ignorant.items() if voter}
@@ -245,7 +246,7 @@ class Replica(Generic[S]):
 
     def _hear_begin(self, sender: int, serial: int) -> list[Message]:
         if self._begun or self._askers.get(sender) != serial:
-            return []  # a change has overtaken it, or another has been first
+            return []  # a change has overtaken the message, or another member was first
         self._begun = True
         if sender != self._me or self.known:
             return []

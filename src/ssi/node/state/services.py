@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The distribution's services: which are installed, and on which node each of them runs.
 
-A line of inittab.ssi with the action ``service`` names some of them, or by ``*`` all that no other
-line names. Those that no line names are nobody's to start.
+A line of inittab.ssi with the action ``service`` names some services, or by ``*`` all services that
+no other line names. Init does not start a service that no line names.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ ACTION = "service"
 OTHERS = "*"
 
 PREFIX = "rc/"
-"""Of the ids of services: no line of inittab.ssi has such a one."""
+"""The prefix of the ids of services: no line of inittab.ssi has such an id."""
 
 MAX_SERVICES = 300
-"""All of them are in one message of corosync."""
+"""All services must fit one message of corosync."""
 
 
 def _check_name(name: str) -> None:
@@ -45,7 +45,7 @@ class Service:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Holder:
-    """A node that runs a service, or is about to start or to end it; `boot` names its life."""
+    """A node that runs a service, or is about to start or to stop it; `boot` is the boot ID."""
 
     service: str
     node: NodeNumber
@@ -57,13 +57,13 @@ class Holder:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Services:
-    """All of them, in the order in which they are started."""
+    """All services, in the order in which they are started."""
 
     installed: tuple[Service, ...] = ()
     holders: frozenset[Holder] = frozenset()
 
     def apply(self, message: Message, view: View) -> Services:
-        """Return what an operation makes of them, or raise ProtocolError."""
+        """Return the services after an operation, or raise ProtocolError."""
         operation = wire.get_text(message, "do")
         match operation:
             case "installed":
@@ -114,7 +114,7 @@ def place_services(lines: Iterable[Entry], installed: Iterable[Service]) -> list
 
 
 def is_free(services: Services, entry: Entry, view: View) -> bool:
-    """Tell whether no living node has the service of `entry` that is not to run it any more."""
+    """Tell whether each living node that holds the service of `entry` is still meant to run it."""
     return all(
         entry.is_for(holder.node, view.init_node)
         for holder in services.holders

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The slots of keepalive: one for each instance of a registered program.
 
-A slot is held by the node that runs its program, from before the start until after the end. Each
-run has a number of its own, so what is said of a former one changes nothing.
+The node that runs a slot's program holds the slot, from before the start until after the end. Each
+run has a number of its own, so an operation about a former run changes nothing.
 """
 
 from __future__ import annotations
@@ -16,41 +16,41 @@ from ssi.common.wire import Natural
 from ssi.node.state.view import View
 
 MAX_SLOTS = 200
-"""All of them, with their programs, are in one message of corosync."""
+"""All slots, with their programs, must fit one message of corosync."""
 
 UNKNOWN = -1
-"""The status of a process that was nobody's child."""
+"""The status of a process that was not the launcher's child."""
 
 
 class Mode(enum.StrEnum):
-    """What keepalive does as a whole."""
+    """The mode of keepalive as a whole."""
 
     ON = "on"
     QUIESCED = "quiesced"
     """Programs go on, and none is started, until the cluster starts the next time."""
     OFF = "off"
-    """The same, also after that."""
+    """As QUIESCED, but the mode lasts beyond the cluster's next start."""
 
 
 class SlotState(enum.StrEnum):
-    """What is so with an instance."""
+    """The state of an instance."""
 
     START = "start"
-    """It waits for a node, or is being started there."""
+    """The program waits for a node, or is being started there."""
     OK = "ok"
     DAEMONIZE = "daemonize"
-    """Its first process has ended well and left others; one of them is what runs now."""
+    """The first process has exited with status 0; one of its descendants is the program now."""
     DEAD = "dead"
-    """It has ended, and is to run again."""
+    """The program has ended, and is to run again."""
     RESPAWN = "respawn"
     SHUTDOWN = "shutdown"
-    """It is being ended, and is to run again."""
+    """The program is being stopped, and is to run again."""
     ENDING = "ending"
-    """It is being ended, and stays down."""
+    """The program is being stopped, and stays down."""
     LEAVING = "leaving"
-    """It is being ended, and is registered no more."""
+    """The program is being stopped, and is deregistered."""
     DOWN = "down"
-    """It stays so until somebody clears it."""
+    """The program stays down until an administrator clears the slot."""
 
 
 ENDS = frozenset({SlotState.SHUTDOWN, SlotState.ENDING, SlotState.LEAVING})
@@ -67,34 +67,34 @@ class Slot:
     state: SlotState = SlotState.START
     run: Natural = 0
     node: Natural = 0
-    """Where it runs, or ran last."""
+    """The node where the program runs, or ran last."""
     boot: str = ""
-    """That life of the node; empty while nobody holds the slot."""
+    """That node's boot ID; empty while no node holds the slot."""
     pid: Natural = 0
     begun: Natural = 0
-    """When that process began, in its node's ticks: with the PID it names one process."""
+    """When that process began, in its node's ticks: PID and time identify a process."""
     errors: Natural = 0
-    """Within the probation period that began at `first_died`."""
+    """Errors within the probation period that began at `first_died`."""
     started: float = 0.0
     first_died: float = 0.0
     last_died: float = 0.0
     wait_until: float = 0.0
-    """It is not started before; all these are Unix times in seconds."""
+    """The earliest time for the next start; these four fields are Unix times in seconds."""
     rejected: tuple[NodeNumber, ...] = ()
-    """Nodes that it would not run on."""
+    """Nodes that the program refused to run on."""
 
     def is_held(self, view: View) -> bool:
-        """Tell whether a node that lives has it."""
+        """Tell whether a living node holds the slot."""
         held = self.boot and self.node in view.alive and view.boot_of(self.node) == self.boot
         return bool(held)
 
     def state_in(self, view: View) -> SlotState:
-        """Return what it is, now that its node may be dead."""
+        """Return the slot's state, given that its node may be dead."""
         if self.boot and not self.is_held(view) and self.state in _HELD:
             return SlotState.DEAD
         return self.state
 
 
 def find_slots(slots: Iterable[Slot], wanted: Callable[[Slot], bool]) -> list[int]:
-    """Return the numbers of those that are wanted."""
+    """Return the numbers of the slots that `wanted` selects."""
     return [slot.number for slot in slots if wanted(slot)]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""All that members know alike, and the operations on it."""
+"""The whole replicated state, and its operations."""
 
 from __future__ import annotations
 

@@ -23,16 +23,16 @@ class NodeState(enum.StrEnum):
 
     NEVERUP = "NEVERUP"
     COMINGUP = "COMINGUP"
-    """Its daemon has joined; it has not mounted the root yet."""
+    """The node's ssid has joined; the node has not mounted the root yet."""
     UP = "UP"
     SHUTDOWN = "SHUTDOWN"
-    """It is being shut down in order: its services end, and then it is GOINGDOWN."""
+    """The node is being shut down in order: its services end, and then the node is GOINGDOWN."""
     GOINGDOWN = "GOINGDOWN"
-    """Its processes end, and it leaves the root."""
+    """The node's processes end, and the node unmounts the root."""
     KCLEANUP = "KCLEANUP"
-    """Its death is confirmed; kernels recover what it held."""
+    """The node's death is confirmed; the other kernels recover its locks and journal."""
     UCLEANUP = "UCLEANUP"
-    """rc.nodedown runs for it."""
+    """rc.nodedown runs for the node."""
     DOWN = "DOWN"
 
 
@@ -43,19 +43,19 @@ _S = NodeState
 LEGAL = {
     (_S.UP, _S.SHUTDOWN), (_S.UP, _S.GOINGDOWN), (_S.SHUTDOWN, _S.UP), (_S.SHUTDOWN, _S.GOINGDOWN),
 }  # fmt: skip
-"""What a person may ask for (clusternode_setstate); the rest comes about by itself."""
+"""The transitions that a user may request (clusternode_setstate); the rest are automatic."""
 
 WAYS: Mapping[NodeState, Collection[NodeState]] = {
     _S.NEVERUP: (), _S.COMINGUP: (), _S.UP: (_S.COMINGUP, _S.SHUTDOWN), _S.SHUTDOWN: (_S.UP,),
     _S.GOINGDOWN: (_S.UP, _S.SHUTDOWN), _S.KCLEANUP: ALIVE, _S.UCLEANUP: (_S.KCLEANUP,),
     _S.DOWN: (_S.KCLEANUP, _S.UCLEANUP),
 }  # fmt: skip
-"""From where a node may come to a state; to COMINGUP it comes by an operation of its own."""
+"""The states from which a node may enter each state; COMINGUP has an operation of its own."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Node:
-    """What is known of one node; `boot` names its life, `since` is a Unix time in seconds."""
+    """The state of one node; `boot` is its boot ID, `since` is a Unix time in seconds."""
 
     state: NodeState
     boot: str
@@ -96,9 +96,9 @@ class View:
     number: Natural = 0
     nodes: Mapping[NodeNumber, Node] = dataclasses.field(default_factory=dict)
     init_node: NodeNumber | None = None
-    """Runs what the cluster has only one of; stays until it is lost, then the lowest member."""
+    """Runs the cluster-wide services; when this node is lost, the lowest member takes over."""
     life: str = ""
-    """Names this life of the cluster: the first life of a node in it."""
+    """Names this life of the cluster: the boot ID of the first node."""
     transitions: tuple[Transition, ...] = ()
     events: tuple[Event, ...] = ()
 
@@ -117,7 +117,7 @@ class View:
         return self.nodes[node].state if node in self.nodes else NodeState.NEVERUP
 
     def boot_of(self, node: int) -> str:
-        """Return the name of the present or last life of `node`."""
+        """Return the present or last boot ID of `node`."""
         return self.nodes[node].boot if node in self.nodes else ""
 
     def last_of(self, node: int) -> Transition | None:
@@ -142,7 +142,7 @@ class View:
                 return self._come(node, boot, time, cause)
             case "state":
                 state: NodeState = wire.get(message, "state", NodeState)
-                # One that speaks of a former life, or of what is so already, changes nothing.
+                # An operation about a former boot, or for the present state, changes nothing.
                 if boot != self.boot_of(node) or self.state_of(node) not in WAYS[state]:
                     return self
                 return self.move(node, state, boot, time, cause)
@@ -155,12 +155,12 @@ class View:
             return view.move(node, NodeState.COMINGUP, boot, time, cause)
         if boot == self.boot_of(node):
             return self
-        # It cannot live twice, so its former life is over.
+        # A node cannot run twice, so its former boot is over.
         view = self.move(node, NodeState.KCLEANUP, self.boot_of(node), time, "it is back")
         return view.move(node, NodeState.COMINGUP, boot, time, cause)
 
     def move(self, node: int, state: NodeState, boot: str, time: float, cause: str) -> View:
-        """Return the view once `node` has gone to `state`, in its life `boot`."""
+        """Return the view once `node`, with boot ID `boot`, has gone to `state`."""
         was = self.state_of(node)
         nodes = {**self.nodes, node: Node(state, boot, time)}
         number = self.number + (NodeState.UP in {was, state})
@@ -182,14 +182,14 @@ class View:
 def _choose_init(view: View) -> int | None:
     lowest = min(view.members, default=None)
     if view.init_node is None and lowest != min(view.alive, default=None):
-        return None  # a cluster comes up: it waits for the lowest of those that do
+        return None  # a starting cluster waits for the lowest node that is coming up
     return lowest
 
 
 def _list_events(moved: Transition) -> list[Event]:
     if moved.now is NodeState.UP and moved.was is NodeState.COMINGUP:
         return [Event(moved.number, "nodeup", moved.node)]
-    # One that never was up is nobody's loss.
+    # A node that was never up causes no nodedown.
     if moved.now is NodeState.KCLEANUP and moved.was is not NodeState.COMINGUP:
         return [Event(moved.number, "nodedown", moved.node)]
     return []
