@@ -213,7 +213,7 @@ class Cluster:
     def _hear_died(self, message: Message) -> None:
         """Record a death that the host confirms; all members propose it, as any may die next."""
         node = wire.get_int(message, "node", 1, MAX_NODE)
-        cause = "it has left" if wire.get_flag(message, "left") else "it is dead"
+        cause = "the node has left" if wire.get_flag(message, "left") else "the node is dead"
         self._dead[node] = (wire.get_text(message, "boot"), cause)
         self._lost.discard(node)
         self._report_deaths()
@@ -273,7 +273,7 @@ class Cluster:
         except TimeoutError as error:
             raise TimedOut(
                 f"not done within {within_s:.0f} s: node {fold_nodes(late or {self.node})} does "
-                "not know of it", hint="`cluster -v` shows who is up",
+                "not know of the change", hint="`cluster -v` shows which nodes are up",
             ) from error  # fmt: skip
         finally:
             self._results.pop(number, None)
@@ -314,13 +314,13 @@ class Cluster:
         if state.view.boot_of(self.node) != self.boot or self.node not in state.view.alive:
             self.propose(
                 "view", "coming",
-                node=self.node, boot=self.boot, time=time.time(), cause="its daemon has joined",
+                node=self.node, boot=self.boot, time=time.time(), cause="ssid has joined",
             )  # fmt: skip
         await self.changes.wait_for(lambda: self.state.view.boot_of(self.node) == self.boot)
 
     async def rise(self) -> None:
         """Propose that this node is up, with the root mounted; return when the node is a member."""
         await self.come()
-        self.set_state(self.node, NodeState.UP, "it has mounted the root")
+        self.set_state(self.node, NodeState.UP, "the node has mounted the root")
         before = {NodeState.NEVERUP, NodeState.COMINGUP}
         await self.changes.wait_for(lambda: self.state.view.state_of(self.node) not in before)

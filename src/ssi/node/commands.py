@@ -107,7 +107,7 @@ class Commands:
                 running = self._running[packet.number] = _Running(packet.number, self._line)
             running.words += packet.data
             if len(running.words) > MAX_WORDS:
-                raise ProtocolError("its words are too many")
+                raise ProtocolError("the command's arguments are too long")
         # None: the command ended while this packet was under way.
         elif running := self._running.get(packet.number):
             if packet.kind is Kind.RUN:
@@ -117,7 +117,7 @@ class Commands:
 
     def _start(self, running: _Running, how: Message) -> None:
         if running.task:
-            raise ProtocolError("it runs already")
+            raise ProtocolError("the command runs already")
         argv = packets.parse_words(bytes(running.words))
         running.words.clear()
         running.task = self._group.create_task(self._run(running, argv, how))

@@ -333,7 +333,7 @@ class LocalServer:
             try:
                 peer = read_peer(connection)
             except OSError as error:
-                logger.warning("a caller who has gone: %s", error)
+                logger.warning("a caller has gone: %s", error)
                 return
             with self._shares(peer.uid) as admitted:
                 if not admitted:

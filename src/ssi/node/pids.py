@@ -90,5 +90,5 @@ async def keep_range(node: int) -> None:
         await asyncio.sleep(LOOK_S)  # no event reports the counter
         last = int(read_text(LAST))
         if last >= limit or last < first_pid(node):
-            logger.info("PIDs begin again: the last was %d", last)
+            logger.info("PIDs begin again: the last PID was %d", last)
             LAST.write_text(f"{first_pid(node)}\n")

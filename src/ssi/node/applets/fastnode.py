@@ -32,6 +32,6 @@ def _parser() -> Parser:
     return Parser(
         "fastnode",
         "Print the number of the node where one more process is served best, by processors, their "
-        "speed and memory. It is this node unless another is clearly better.",
+        "speed and memory. This node is chosen unless another is clearly better.",
         json=True,
     )

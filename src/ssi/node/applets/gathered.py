@@ -106,7 +106,7 @@ class Folded:
         if len(kept) > NODE_MOST or sum(map(len, self._kept.values())) > ALL_MOST:
             del self._kept[node]
             self._too_much.add(node)
-            note = f"onall: node{node} writes too much to fold: it is shown as it comes\n"
+            note = f"onall: node{node} writes too much to fold: output is shown as it comes\n"
             await self._output.error(note)
             await self._live.take(node, name, bytes(kept))
 

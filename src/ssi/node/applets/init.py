@@ -100,7 +100,7 @@ class InitApplets:
             raise SsiError(f"node{node} is {view.state_of(node)}, not UP")
         if view.alive == {node}:
             raise SsiError(
-                f"node{node} is the last one", hint="`poweroff` takes the whole cluster down"
+                f"node{node} is the last node", hint="`poweroff` takes the whole cluster down"
             )
         cause = f"clusternode_shutdown by user {request.uid} on node{self._cluster.node}"
         await self._cluster.commit_state(node, NodeState.SHUTDOWN, cause, within_s=WITHIN_S)
@@ -110,7 +110,7 @@ class InitApplets:
         except TimeoutError as error:
             raise TimedOut(
                 f"node{node} is {self._view.state_of(node)} after {LEAVE_S:.0f} s",
-                hint="its log says what it waits for",
+                hint="the node's log gives the reason for the delay",
             ) from error
         return 0
 
@@ -158,18 +158,18 @@ def _shutdown_parser() -> Parser:
     how = parser.add_mutually_exclusive_group()
     for flags, value, text in (
         (("-P", "-h", "--poweroff"), "poweroff", "switch all nodes off (the default)"),
-        (("-H", "--halt"), "halt", "the same: a virtual node that halts is gone"),
+        (("-H", "--halt"), "halt", "as --poweroff: a virtual node that halts is gone"),
         (("-r", "--reboot"), "reboot", "start all nodes again"),
     ):
         how.add_argument(
             *flags, dest="how", action="store_const", const=value, default="poweroff", help=text
         )
-    parser.add_argument("-c", dest="cancel", action="store_true", help="cancel what is planned")
+    parser.add_argument("-c", dest="cancel", action="store_true", help="cancel a planned shutdown")
     parser.add_argument(
         "time", metavar="TIME", nargs="?", default="+1",
         help="now, +MINUTES or HH:MM (default +1)",
     )  # fmt: skip
-    parser.add_argument("message", metavar="MESSAGE", nargs="*", help="what users are told")
+    parser.add_argument("message", metavar="MESSAGE", nargs="*", help="the warning for users")
     return parser
 
 
@@ -182,13 +182,13 @@ def _now_parser(name: str) -> Parser:
 
 
 def _node_parser() -> Parser:
-    parser = Parser("clusternode_shutdown", "Have one node leave in order; for root.")
+    parser = Parser("clusternode_shutdown", "Shut one node down in order; for root.")
     parser.add_argument("node", metavar="NODE", help="number of the node")
     return parser
 
 
 def _telinit_parser() -> Parser:
-    parser = Parser("telinit", "Tell the cluster's init what to do; for root.")
+    parser = Parser("telinit", "Control the cluster's init; for root.")
     parser.add_argument(
         "level", metavar="LEVEL",
         help="0 (poweroff), 1 to 5, 6 (reboot), S; or q: read /etc/inittab.ssi again",

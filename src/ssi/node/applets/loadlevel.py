@@ -67,8 +67,8 @@ class Loadlevel:
             return json.dumps(shown) + "\n"
         if not setting.is_on:
             return "The load leveller is off.\n"
-        whom = "all that users run" if setting.takes_everything else (
-            "registered programs, and what is below bash-ll"
+        whom = "all users' processes" if setting.takes_everything else (
+            "registered programs, and processes below bash-ll"
         )  # fmt: skip
         but = f", but not on {', '.join(f'node{node}' for node in off)}" if off else ""
         return f"The load leveller is on{but}: it moves {whom}.\n"
@@ -117,8 +117,8 @@ def _parse_switch(text: str) -> str:
 def _level_parser() -> Parser:
     parser = Parser(
         "loadlevel",
-        "Say whether work spreads over the nodes by itself, switch that (for root), or say why a "
-        "process was moved or was not.",
+        "Say whether work spreads over the nodes by itself, switch levelling (for root), or say "
+        "why a process was moved or was not.",
         json=True,
     )
     parser.usage = (
@@ -126,10 +126,10 @@ def _level_parser() -> Parser:
         "       loadlevel [--json] why PID"
     )
     parser.add_argument("-a", dest="all", choices=(ON, OFF), help="on all nodes")
-    parser.add_argument("-n", dest="node", nargs=2, metavar=("NODE", "on|off"), help="on this one")
+    parser.add_argument("-n", dest="node", nargs=2, metavar=("NODE", "on|off"), help="on NODE")
     parser.add_argument(
         "-e", dest="everything", choices=(ON, OFF),
-        help="everything that users run, not only registered programs and what is below bash-ll",
+        help="all users' processes, not only registered programs and processes below bash-ll",
     )  # fmt: skip
     parser.add_argument("words", metavar="why PID", nargs="*", help="a process of any node")
     return parser
@@ -139,5 +139,5 @@ def _loads_parser() -> Parser:
     parser = Parser(
         "loads", "Print how many processors each node's processes would use.", json=True
     )
-    parser.add_argument("-n", dest="node", metavar="NODE", help="only this one")
+    parser.add_argument("-n", dest="node", metavar="NODE", help="only the load of NODE")
     return parser

@@ -106,14 +106,14 @@ _KINDS = {"group": Kind.GROUP, "session": Kind.SESSION}
 
 
 def _parser() -> Parser:
-    parser = Parser("migrate", "Move processes to NODE. Each goes on there as if nothing were.")
+    parser = Parser("migrate", "Move processes to NODE. Each process continues there unchanged.")
     parser.usage = (
         "migrate [-w] [-g | -s] NODE PID...\n"
         "       migrate --check | --pin | --unpin [-g | -s] PID..."
     )
     instead = parser.add_mutually_exclusive_group()
     for name, text in (
-        ("check", "only say what keeps each of them"),
+        ("check", "only list the obstacles to moving each process"),
         ("pin", "keep each process on its node"),
         ("unpin", "let each pinned process move again"),
     ):
@@ -121,12 +121,12 @@ def _parser() -> Parser:
             f"--{name}", dest="instead", action="store_const", const=name, help=text
         )
     parser.add_argument("-w", "--whole", action="store_true",
-                        help="with all its memory before it goes on")  # fmt: skip
+                        help="copy all memory before the process continues")  # fmt: skip
     whom = parser.add_mutually_exclusive_group()
     whom.add_argument("-g", "--group", dest="kind", action="store_const", const=Kind.GROUP,
-                      help="PID is a process group's number: all that are in it")  # fmt: skip
+                      help="PID is a process group's number: all its processes")  # fmt: skip
     whom.add_argument("-s", "--session", dest="kind", action="store_const", const=Kind.SESSION,
-                      help="PID is a session's number: all that are in it")  # fmt: skip
+                      help="PID is a session's number: all its processes")  # fmt: skip
     parser.add_argument("node", metavar="NODE", help="the node's number")
-    parser.add_argument("pid", metavar="PID", nargs="*", help="of any node's process")
+    parser.add_argument("pid", metavar="PID", nargs="*", help="a process of any node")
     return parser

@@ -32,7 +32,7 @@ class _Run:
 
     def __init__(self, node: int, reader: Reader) -> None:
         self.node = node
-        self.outcome = Outcome(FAILED, f"node{node}: it did not run")
+        self.outcome = Outcome(FAILED, f"node{node}: the command did not run")
         self._reader = reader
         self._credit = Credit(STDIN_WINDOW)
         self._stream: Stream | None = None
@@ -147,14 +147,14 @@ def _parser() -> Parser:
     parser = Parser(
         "onall",
         "Run CMD on all nodes that are up, as you are: user, groups, folder, umask, environment. "
-        "What nodes write alike is shown once, when all have ended; errors at once. The exit "
+        "Identical output is shown once, when all nodes have finished; errors at once. The exit "
         "status is the largest; 255 for a node where CMD did not run or that was lost. Standard "
-        "input goes to every node: to keep it, give </dev/null. CMD's words are given to the "
+        "input goes to every node: to prevent that, give </dev/null. CMD's words are given to the "
         "program as they are; a single word that only a shell understands is run by /bin/sh.",
     )
-    parser.add_argument("-n", dest="nodes", metavar="NODES", help="only on these, as 1-3,7")
+    parser.add_argument("-n", dest="nodes", metavar="NODES", help="only these nodes, as 1-3,7")
     shown = parser.add_mutually_exclusive_group()
     shown.add_argument("--live", action="store_true", help="show each line as it comes")
     shown.add_argument("--json", action="store_true", help="print JSON")
-    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="what to run")
+    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
     return parser

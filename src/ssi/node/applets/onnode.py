@@ -78,7 +78,7 @@ class Onnode:
     async def place(self, request: Request, output: Output) -> int:
         """Start a program that a process below bash-ll executes on the node that serves it best."""
         if len(request.argv) < 4 or not request.argv[1].isdigit():
-            raise UsageError("place INODE PATH WORD...: native/levelled.c calls it")
+            raise UsageError("place INODE PATH WORD...: native/levelled.c calls this applet")
         inode, program = int(request.argv[1]), list(request.argv[2:])
         placement = self._leveller.place(inode, request.pid)
         options = argparse.Namespace(node=placement.node, pin=False)
@@ -109,7 +109,7 @@ class Onnode:
             return await _begin_here(request, output, command, pin=options.pin)
         state = await self._cluster.wait_known()
         if not known and node not in state.view.members:
-            raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows who is")
+            raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows the nodes")
         if not known and not request.cwd:
             raise NotStarted("the current folder is gone", hint="go to another, as with `cd`")
         fields = read_stat(request.pid)
@@ -180,7 +180,7 @@ def _check_parent(parent: int, *, named: bool) -> None:
     A caller of `onnode` has asked for a node, and gets that node regardless.
     """
     if named and not origin_of(parent):
-        raise NotStarted("its parent has ended")
+        raise NotStarted("the program's parent has ended")
 
 
 async def _begin_here(request: Request, output: Output, command: list[str], *, pin: bool) -> int:
@@ -209,10 +209,10 @@ def _describe_caller(pid: int, fields: Sequence[str], hello: Hello) -> Message:
 
 
 NAMED = "node NODE"
-LEAST = "the node with the least to do, which may be this one,"
+LEAST = "the node with the least to do, which may be this node,"
 AS_HERE = (
     "as if it ran here: with this terminal and these descriptors, folder, environment, limits and "
-    "rights, the same PID, in this process group and session. Its exit status is CMD's; 127 if "
+    "rights, the same PID, in this process group and session. The exit status is CMD's; 127 if "
     "there is no CMD on the node, 126 if it cannot be run there or the node is not up. If the node "
     "is lost, CMD has died of SIGKILL."
 )
@@ -230,8 +230,8 @@ def _parse_number(text: str) -> int:
 def _parser(name: str) -> Parser:
     where = LEAST if name == "fast" else NAMED
     parser = Parser(name, f"Run CMD on {where} {AS_HERE}")
-    parser.add_argument("-p", dest="pin", action="store_true", help="it stays on that node")
+    parser.add_argument("-p", dest="pin", action="store_true", help="pin CMD to that node")
     if name != "fast":
         parser.add_argument("node", metavar="NODE", type=_parse_number, help="1 or node1")
-    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="what to run")
+    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
     return parser

@@ -73,5 +73,5 @@ def _parser() -> Parser:
     parser = Parser(
         "where_pid", "Print the number of the node on which process PID runs.", json=True
     )
-    parser.add_argument("pid", metavar="PID", help="of any process of the cluster")
+    parser.add_argument("pid", metavar="PID", help="any process of the cluster")
     return parser

@@ -68,7 +68,7 @@ async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause:
         possible = sorted(to for of, to in LEGAL if of == was)
         raise SsiError(
             f"node{number} is {was} and cannot be set to {now}",
-            hint=f"from there it can be set to {', '.join(possible) or 'nothing'}",
+            hint=f"from there the node can be set to {', '.join(possible) or 'nothing'}",
         )
     await cluster.commit_state(number, now, cause, within_s=WITHIN_S)
 
@@ -185,7 +185,7 @@ def _cluster_parser() -> Parser:
     parser.epilog = "`cluster top` shows nodes, processes and events as they change."
     more = parser.add_mutually_exclusive_group()
     more.add_argument(
-        "-v", dest="verbose", action="store_true", help="show all nodes, those that are lost, too"
+        "-v", dest="verbose", action="store_true", help="show all nodes, including lost nodes"
     )
     more.add_argument(
         "-a", dest="addresses", action="store_true",

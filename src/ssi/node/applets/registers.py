@@ -109,8 +109,8 @@ def _parser() -> Parser:
     parser = Parser(
         "clreg",
         "Values that all nodes know alike: list, get NAME, set NAME VALUE, add NAME AMOUNT (prints "
-        "what it is then), delete NAME. Root may change them.",
+        "the new value), delete NAME. Root may change the values.",
     )
     parser.add_argument("--json", action="store_true", help="with list: print JSON")
-    parser.add_argument("words", metavar="VERB", nargs="*", help="what to do (default: list)")
+    parser.add_argument("words", metavar="VERB", nargs="*", help="the action (default: list)")
     return parser

@@ -109,13 +109,13 @@ def _caller(request: Request) -> Caller:
 def _checkpoint() -> Parser:
     parser = Parser(
         "checkpoint",
-        "Save a process into FILE, with its memory, threads and descriptors, for `restart` to have "
-        "it go on from there. It goes on here, too. FILE has its name only when it is complete.",
+        "Save a process into FILE, with its memory, threads and descriptors, for `restart` to "
+        "resume. The original process keeps running. FILE gets its name only when complete.",
     )
     parser.usage = "checkpoint [-k] PID FILE\n       checkpoint --check PID"
-    parser.add_argument("-k", "--kill", action="store_true", help="end it when it is saved")
-    parser.add_argument("--check", action="store_true", help="only say what keeps it")
-    parser.add_argument("pid", metavar="PID", help="of any node's process")
+    parser.add_argument("-k", "--kill", action="store_true", help="kill the process once saved")
+    parser.add_argument("--check", action="store_true", help="only list the obstacles to saving")
+    parser.add_argument("pid", metavar="PID", help="a process of any node")
     parser.add_argument("file", metavar="FILE", nargs="?", help="on the node of this command")
     return parser
 
@@ -123,8 +123,9 @@ def _checkpoint() -> Parser:
 def _restart() -> Parser:
     parser = Parser(
         "restart",
-        "Have a process go on that was saved by `checkpoint`, on this node, with its PID, as a "
-        "child of this command: what was its terminal is this one now. Ends as the process does.",
+        "Resume a process that was saved by `checkpoint`, on this node, with its PID, as a "
+        "child of this command. This terminal replaces the saved terminal. `restart` ends "
+        "as the process does.",
     )
-    parser.add_argument("file", metavar="FILE", help="as `checkpoint` has written it")
+    parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
     return parser

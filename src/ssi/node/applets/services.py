@@ -42,5 +42,5 @@ def _parser() -> Parser:
         "Print on which nodes a service of the distribution runs by /etc/inittab.ssi. Root's call "
         "also has the cluster's init look which services are installed.",
     )
-    parser.add_argument("name", metavar="NAME", nargs="?", help="its script's in /etc/init.d")
+    parser.add_argument("name", metavar="NAME", nargs="?", help="a script's name in /etc/init.d")
     return parser

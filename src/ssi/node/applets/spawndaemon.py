@@ -43,7 +43,7 @@ class KeepaliveApplets:
         if options.action == "status":
             await self._list(output, "keepalive", as_json=options.json)
             return 0
-        check_root(request.uid, "change what is kept running")
+        check_root(request.uid, "change which programs are kept running")
         mode = Mode.ON if options.action == "start" else Mode.OFF
         await self._registry.set_mode(mode, kill=options.kill)
         return 0
@@ -63,7 +63,7 @@ class KeepaliveApplets:
                 raise UsageError("-v takes human or machine, then processes or keepalive")
             await self._list(output, *what, as_json=form == "machine")
             return 0
-        check_root(request.uid, "change what is kept running")
+        check_root(request.uid, "change which programs are kept running")
         if actions[0] in {"r", "R"}:
             await self._register(request, options, output)
         else:
@@ -161,12 +161,12 @@ def _keepalive_parser() -> Parser:
     parser = Parser(
         "keepalive",
         "Tell whether registered programs are kept running (see spawndaemon), or begin or stop to "
-        "keep them running, in the whole cluster. It is a part of each node's daemon.",
+        "keep them running, in the whole cluster. Keepalive is a part of each node's daemon.",
         json=True,
     )
     parser.add_argument(
         "action", metavar="ACTION", nargs="?", choices=("status", "start", "stop"),
-        default="status", help="status (the default), start or stop: what runs then goes on",
+        default="status", help="status (the default), start or stop: running programs go on",
     )  # fmt: skip
     parser.add_argument("-k", dest="kill", action="store_true", help="with stop: end all programs")
     return parser
@@ -175,8 +175,8 @@ def _keepalive_parser() -> Parser:
 def _parser() -> Parser:
     parser = Parser(
         "spawndaemon",
-        "Register programs with keepalive, which keeps them running, on another node when theirs "
-        "is gone. Changes are for root.",
+        "Register programs with keepalive, which keeps them running, on another node when their "
+        "node is gone. Changes are for root.",
     )
     parser.usage = """\
 spawndaemon [-i NODES] [-n TIMES] [-F NODE [-B NODE]...] [-Z POLICY] [-U] [-o] [-a]
@@ -190,7 +190,7 @@ spawndaemon [-i NODES] [-n TIMES] [-F NODE [-B NODE]...] [-Z POLICY] [-U] [-o] [
         f"FILE has lines KEY = VALUE, with these keys: {', '.join(KEYS)}. Only path is needed. A "
         "group's FILE has a name, and member = FILE, or member = FILE critical, for each program."
     )
-    _add_actions(parser.add_argument_group("what to do"))
+    _add_actions(parser.add_argument_group("actions"))
     _add_places(parser.add_argument_group("how a program is registered"))
     return parser
 
@@ -198,16 +198,17 @@ spawndaemon [-i NODES] [-n TIMES] [-F NODE [-B NODE]...] [-Z POLICY] [-U] [-o] [
 def _add_actions(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
     add("-r", metavar="FILE", help="register the program, or the group, that FILE describes")
-    add("-R", metavar=("FILE", "PID"), nargs=2, help="the same, of which PID runs already")
-    add("-x", action="store_true", help="forget errors, and start what is down; -k: also what runs")
+    add("-R", metavar=("FILE", "PID"), nargs=2, help="as -r, for a program already running as PID")
+    add("-x", action="store_true", help="forget errors, and restart programs that are down; -k: "
+        "also running programs")  # fmt: skip
     add("-D", metavar="PATH", help="with -x: the program")
     add("-P", metavar="PID", help="with -x: the process")
     add("-S", metavar="SLOT", help="with -x: the slot")
     add("-d", metavar="PATH", nargs=argparse.REMAINDER, help="deregister a program, by its path "
-        "or, with arguments behind it, by these as well")  # fmt: skip
+        "and by any arguments that follow the path")  # fmt: skip
     add("-p", metavar="PID", help="deregister the program that runs as PID")
     add("-g", metavar="GROUP", help="deregister a group")
-    add("-s", metavar="SLOT", help="deregister what is in a slot")
+    add("-s", metavar="SLOT", help="deregister the program in a slot")
     add("-k", action="store_true", help="end the programs as well")
     add(
         "-q",
@@ -215,25 +216,23 @@ def _add_actions(group: argparse._ArgumentGroup) -> None:
         help="quiesce: start nothing until -X or the cluster's next start",
     )
     add("-Q", action="store_true", help="stop keepalive, until -X; -k: end all programs")
-    add("-X", action="store_true", help="have keepalive go on after -q or -Q")
-    add("-z", metavar="SLOTS", help=f"have so many slots, {MAX_SLOTS} at most")
-    add("-L", action="store_true", help="list what is registered")
+    add("-X", action="store_true", help="resume keepalive after -q or -Q")
+    add("-z", metavar="SLOTS", help=f"set the number of slots, {MAX_SLOTS} at most")
+    add("-L", action="store_true", help="list the registered programs")
     add("-v", metavar="FORM", nargs="+", help="with -L: human or machine (JSON), then processes or "
         "keepalive for a part")  # fmt: skip
 
 
 def _add_places(group: argparse._ArgumentGroup) -> None:
     add = group.add_argument
-    add("-i", metavar="NODES", help="the nodes it may run on, as 1-3,7 (default: cluster_wide)")
-    add("-n", metavar="TIMES", help="so many instances (default 1)")
-    add("-o", action="store_true", help="one a node: without -n, on each node")
-    add("-F", metavar="NODE", help="the node it runs on when that is up")
-    add(
-        "-B", metavar="NODE", action="append", help="the next one, and so on; without -B: any other"
-    )
-    add("-Z", metavar="POLICY", help="where it runs when it has ended: F_node (the default with "
+    add("-i", metavar="NODES", help="the allowed nodes, as 1-3,7 (default: cluster_wide)")
+    add("-n", metavar="TIMES", help="the number of instances (default 1)")
+    add("-o", action="store_true", help="one instance a node: without -n, on each node")
+    add("-F", metavar="NODE", help="the program runs on NODE when NODE is up")
+    add("-B", metavar="NODE", action="append", help="the next backup node; without -B: any node")
+    add("-Z", metavar="POLICY", help="where the program restarts: F_node (the default with "
         "-F), last_node (the default) or round_robin")  # fmt: skip
-    add("-U", action="store_true", help="it may be moved while it runs")
-    add("-a", action="store_true", help="the same program with other arguments is another one")
-    add("-c", metavar="WORD=STATUS", action="append", help="down: after this exit status it stays "
-        "down; reject: after this one it is started on another node")  # fmt: skip
+    add("-U", action="store_true", help="the running program may be moved")
+    add("-a", action="store_true", help="a path with other arguments counts as another program")
+    add("-c", metavar="WORD=STATUS", action="append", help="down: after this exit status the "
+        "program stays down; reject: the program restarts on another node")  # fmt: skip

@@ -92,7 +92,7 @@ class Connection:
         """Return the peer's hello; raises ProtocolError."""
         line = await self._lines.receive()
         if line is None:
-            raise ProtocolError("it ended the connection instead of a hello")
+            raise ProtocolError("the peer ended the connection instead of a hello")
         return parse_hello(wire.decode(line))
 
     async def run(self, take: Take, *, answers: bool) -> None:

@@ -97,7 +97,7 @@ class Gate:
 
     def _check_room(self, address: str, port: int) -> None:
         if port not in self._places.sources:
-            raise ProtocolError(f"it comes from port {port}, which is not reserved")
+            raise ProtocolError(f"the peer comes from port {port}, which is not reserved")
         if self._strangers.total() >= STRANGERS or self._strangers[address] >= STRANGERS_EACH:
             raise ProtocolError("too many connections without a hello")
 
@@ -110,7 +110,7 @@ class Gate:
             try:
                 hello = await connection.hear_hello()
                 if address != self._places.address(hello.node):
-                    raise ProtocolError(f"it says that it is node{hello.node}")
+                    raise ProtocolError(f"the peer says that it is node{hello.node}")
                 await self._wait_known(hello)
             except ProtocolError as error:
                 await connection.refuse(error)

@@ -31,11 +31,11 @@ class Hello:
 def parse_hello(message: Message) -> Hello:
     """Return the hello in `message`, or raise ProtocolError."""
     if message.get("is") == "refused":
-        raise ProtocolError(f"it refuses us: {wire.get_text(message, 'why'):.200}")
+        raise ProtocolError(f"the peer refuses us: {wire.get_text(message, 'why'):.200}")
     wire.get_word(message, "is", ("hello",))
     version = wire.get_int(message, "version", 0, MAX_VERSION)
     if version != VERSION:
-        raise ProtocolError(f"it speaks version {version}, and we {VERSION}")
+        raise ProtocolError(f"the peer speaks version {version}, and we {VERSION}")
     texts = {key: wire.get_text(message, key) for key in ("cluster", "boot")}
     for key, text in texts.items():
         if not 0 < len(text) <= MAX_NAME:

@@ -37,13 +37,13 @@ class Known:
     def check_alive(self, node: int) -> None:
         """Raise NodeLost unless `node` may talk."""
         if not self.is_alive(node):
-            raise NodeLost(f"node{node} is not up", hint="`cluster` shows who is")
+            raise NodeLost(f"node{node} is not up", hint="`cluster` shows which nodes are up")
 
     def check(self, hello: Hello) -> None:
         """Raise ProtocolError unless the sender of `hello` may talk."""
         if hello.cluster != self.own.cluster:
             raise ProtocolError(
-                f"it is of cluster {hello.cluster!r}, and we of {self.own.cluster!r}"
+                f"the peer is of cluster {hello.cluster!r}, and we of {self.own.cluster!r}"
             )
         if hello.node not in self._boots:
             raise ProtocolError(f"node{hello.node} is not in the view")

@@ -136,7 +136,7 @@ class Descent:
         )
         if self._state is NodeState.SHUTDOWN:
             node = self._cluster.node
-            self._cluster.set_state(node, NodeState.GOINGDOWN, "its services have ended")
+            self._cluster.set_state(node, NodeState.GOINGDOWN, "the node's services have ended")
             await self._cluster.changes.wait_for(lambda: self._state is not NodeState.SHUTDOWN)
 
     def _have_all_stopped(self) -> bool:
@@ -180,7 +180,7 @@ class Descent:
             async with asyncio.timeout(STOPPING_S + AGREE_S):
                 await self._cluster.changes.wait_for(self._leaves)
         except TimeoutError:
-            logger.warning("the others do not go on: this node leaves by itself")
+            logger.warning("the other nodes do not go on: this node leaves by itself")
 
     # -- warnings --------------------------------------------------------------------------------
 

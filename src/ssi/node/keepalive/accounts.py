@@ -41,12 +41,12 @@ def find_account(user: str, group: str = "", root: Path = SYSROOT) -> Account:
         None,
     )
     if found is None:
-        raise SsiError(f"there is no user {user!r}", hint="/etc/passwd has them")
+        raise SsiError(f"there is no user {user!r}", hint="/etc/passwd lists the users")
     name, uid, gid, home = found[0], int(found[2]), int(found[3]), found[5]
     if group:
         named = [int(words[2]) for words in groups if group in {words[0], words[2]}]
         if not named:
-            raise SsiError(f"there is no group {group!r}", hint="/etc/group has them")
+            raise SsiError(f"there is no group {group!r}", hint="/etc/group lists the groups")
         gid = named[0]
     more = {int(words[2]) for words in groups if name in words[3].split(",")}
     return Account(name, uid, gid, tuple(sorted({gid, *more})), home)

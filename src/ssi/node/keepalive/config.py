@@ -103,7 +103,7 @@ def parse_config(text: str) -> Program | Group:
         key, equals, value = (part.strip() for part in line.partition("="))
         try:
             if not equals:
-                raise UsageError("it has not the form key = value")
+                raise UsageError("the line does not have the form key = value")
             if key == "member":
                 members.append(_parse_member(value))
                 continue
@@ -135,13 +135,13 @@ def _make_group(values: Mapping[str, Any], members: tuple[Member, ...]) -> Group
             "a group has a name and members, and nothing else", hint="a program's file has no name"
         )
     if not members:
-        raise UsageError("it has no member")
+        raise UsageError("the group has no member")
     return Group(values["name"], members)
 
 
 def _make_program(values: dict[str, Any]) -> Program:
     if "path" not in values:
-        raise UsageError("it names no program", hint="path = /usr/sbin/...")
+        raise UsageError("the file names no program", hint="path = /usr/sbin/...")
     program = Program("", **values)
     if program.log:
         return program

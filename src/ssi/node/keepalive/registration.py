@@ -86,7 +86,7 @@ def _check_program(root: Path, program: Program) -> None:
     if sum(map(len, (program.path, program.log, *program.args))) > MAX_TEXT // 2:
         raise SsiError(
             f"{program.path}: path and arguments have over {MAX_TEXT // 2} characters",
-            hint="put them into a script",
+            hint="put the command into a script",
         )
 
 
@@ -141,7 +141,7 @@ class Registration:
         for program in self._programs:
             if program.group and program.group in groups:
                 raise SsiError(
-                    f"there is a group {program.group!r}", hint="spawndaemon -g removes it"
+                    f"there is a group {program.group!r}", hint="spawndaemon -g removes the group"
                 )
             same = [one for one in now.programs.values() if one.path == program.path]
             if self._options.a:

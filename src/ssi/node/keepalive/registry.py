@@ -62,7 +62,7 @@ class Registry:
             with contextlib.suppress(TimedOut):
                 await self._wait_for(lambda now: _have_begun(now, names), "", within_s=STARTS_S)
             return tuple(found)
-        raise SsiError("somebody else has registered at the same moment", hint="try it again")
+        raise SsiError("another caller has registered at the same moment", hint="try again")
 
     async def drop(self, numbers: Collection[int], *, kill: bool) -> None:
         """Deregister slots; with `kill`, wait until their programs have ended."""
@@ -88,7 +88,7 @@ class Registry:
         state = await self._cluster.commit("keepalive", operation, within_s=WITHIN_S, **fields)
         revision = state.keepalive.revision
         await self._wait_for(
-            lambda now: now.saved >= revision, f"it is done, but not in /{FILE} yet"
+            lambda now: now.saved >= revision, f"the change is done, but not in /{FILE} yet"
         )
 
     async def _wait_ended(self, busy: Callable[[Slot], bool]) -> None:

@@ -29,7 +29,7 @@ def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
     """Return why a process left node `source`, whose load was `here`."""
     match cause:
         case Cause.BALANCE:
-            return f"node{source} had {describe_load(here)}, this one {describe_load(there)}"
+            return f"node{source} had {describe_load(here)}, this node {describe_load(there)}"
         case Cause.MEMORY:
             return f"node{source} was short of memory, with {here.free_mib} MB free"
         case Cause.LEAVING:
@@ -54,17 +54,17 @@ def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
         return "the load leveller is off here (`loadlevel` shows and changes that)"
     if not standing.is_subject:
         return (
-            "it is not below bash-ll, and neither its program nor one that has started it is in "
+            "the process is not below bash-ll, and neither its program nor an ancestor's is in "
             "/cluster/etc/loadlevellist"
         )
     if standing.obstacles:
-        return f"it cannot move: {'; '.join(standing.obstacles)}"
+        return f"the process cannot move: {'; '.join(standing.obstacles)}"
     job = standing.job
     if job is None or job.wanted < choice.BUSY:
-        return "it hardly uses the processor"
+        return "the process hardly uses the processor"
     if not job.is_rested:
         rest_s = choice.REST_S if job.has_moved else choice.YOUNG_S
-        return f"it has been here for {job.here_s:.1f} s, and stays {rest_s:g} s at least"
+        return f"the process has been here for {job.here_s:.1f} s, and stays {rest_s:g} s at least"
     return compare_nodes(job, standing.node, loads)
 
 
@@ -72,14 +72,14 @@ def compare_nodes(job: Job, node: int, loads: Mapping[int, Load]) -> str:
     """Return why no other node serves a process better, or name the node that does."""
     others = {other: load for other, load in loads.items() if other != node}
     if not others or node not in loads:
-        return "nothing is known of other nodes, or this one leaves"
+        return "nothing is known of other nodes, or this node leaves"
     here = loads[node]
     gains = {other: choice.estimate_gain(job, here, load) for other, load in others.items()}
     best = max(gains, key=lambda other: gains[other])
     if gains[best] > 0:
-        return f"it is about to go to node{best}, unless another process gains more by that"
+        return f"the process is about to go to node{best}, unless another process gains more"
     emptiest = min(others, key=lambda other: (others[other].cost, others[other].wanted))
     return (
-        f"no node would serve it better: node{node} has {describe_load(here)}, node{emptiest} "
-        f"{describe_load(others[emptiest])}"
+        f"no node would serve the process better: node{node} has {describe_load(here)}, "
+        f"node{emptiest} {describe_load(others[emptiest])}"
     )

@@ -69,7 +69,7 @@ class Arrival:
     why: str
 
 
-CONNECTED = "it has TCP sockets: it moves only when it is told to"
+CONNECTED = "the process has TCP sockets: it moves only when it is told to"
 """After a move, a client of the node's own address, or of 127.0.0.1, would not find the process."""
 
 
@@ -289,7 +289,7 @@ class Leveller:
                     await self._send_away(pid)
                 await self._space.departures.settle()
         except TimeoutError:
-            logger.warning("not all have gone within %.0f s", EMPTY_S)
+            logger.warning("not all processes have gone within %.0f s", EMPTY_S)
         self._space.ghosts.release()
 
     async def _find_obstacles(self, pid: int) -> list[str]:

@@ -107,7 +107,7 @@ def is_service(name: str) -> bool:
 
 def _check_command(action: str, command: str) -> None:
     if not command.strip():
-        raise UsageError("it names no process")
+        raise UsageError("the line names no process")
     for word in list_services(command) if action == "service" else ():
         if word != "*" and not is_service(word):
             raise UsageError(f"{word!r} is no name of a service")
@@ -115,10 +115,10 @@ def _check_command(action: str, command: str) -> None:
 
 def _parse_line(line: str) -> Entry:
     if "\0" in line:
-        raise UsageError("it is no text: save the file as UTF-8")
+        raise UsageError("the line is no text: save the file as UTF-8")
     parts = line.split(":", 3)
     if len(parts) != 4:
-        raise UsageError("it has not the form id:runlevels:action:process")
+        raise UsageError("the line does not have the form id:runlevels:action:process")
     name, levels, what, command = parts
     action, _, where = what.partition("@")
     where = where or "init"

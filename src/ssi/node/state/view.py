@@ -156,7 +156,7 @@ class View:
         if boot == self.boot_of(node):
             return self
         # A node cannot run twice, so its former boot is over.
-        view = self.move(node, NodeState.KCLEANUP, self.boot_of(node), time, "it is back")
+        view = self.move(node, NodeState.KCLEANUP, self.boot_of(node), time, "the node is back")
         return view.move(node, NodeState.COMINGUP, boot, time, cause)
 
     def move(self, node: int, state: NodeState, boot: str, time: float, cause: str) -> View:
