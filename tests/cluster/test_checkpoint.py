@@ -258,7 +258,10 @@ def test_a_taken_pid(trio: Cluster) -> None:
 def test_who_may(trio: Cluster) -> None:
     counting = count(trio, 1, "mine", uid=1000)
     refused = trio.try_run(2, *as_user(1001, "checkpoint", counting.pid, "/srv/theirs"))
-    assert (refused.status, refused.err) == (1, f"checkpoint: {counting.pid}: it is not yours\n")
+    assert (refused.status, refused.err) == (
+        1,
+        f"checkpoint: {counting.pid}: the process is not yours\n",
+    )
     assert trio.try_run(2, "test", "-e", "/srv/theirs").status
     trio.run(2, *as_user(1000, "checkpoint", "-k", counting.pid, "/srv/mine"))
     assert trio.run(1, "stat", "-c", "%a %u", "/srv/mine") == "600 1000\n"
@@ -266,7 +269,7 @@ def test_who_may(trio: Cluster) -> None:
     assert "Permission denied" in refused.err
     trio.run(1, "sh", "-c", "cp /srv/mine /srv/copy; chmod 644 /srv/copy")
     refused = trio.try_run(2, *as_user(1001, "restart", "/srv/copy"))
-    assert (refused.status, "it is a process of user 1000" in refused.err) == (1, True)
+    assert (refused.status, "the file holds a process of user 1000" in refused.err) == (1, True)
     restart(trio, 3, "/srv/mine", uid=1000)
     counting.await_more(3, counting.last()[0])
     assert trio.run(3, "ps", "-o", "uid=", "-p", counting.pid).strip() == "1000"
@@ -278,7 +281,7 @@ def test_roots_file_gives_nobody_its_rights(trio: Cluster) -> None:
     trio.run(1, "checkpoint", "-k", pid, "/srv/root")
     trio.run(1, "chmod", "644", "/srv/root")
     refused = trio.try_run(1, *as_user(1000, "restart", "/srv/root"))
-    assert (refused.status, "it is a process of user 0" in refused.err) == (1, True)
+    assert (refused.status, "the file holds a process of user 0" in refused.err) == (1, True)
     assert not trio.try_run(1, "where_pid", pid).out
 
 
@@ -292,7 +295,7 @@ def test_a_program_with_its_owners_rights(trio: Cluster) -> None:
     )
     refused = trio.try_run(1, *as_user(1000, "checkpoint", pid, "/srv/stolen"))
     assert (refused.status, refused.err) == (
-        1, f"checkpoint: {pid}: it has rights that you have not\n"
+        1, f"checkpoint: {pid}: the process has rights that you have not\n"
     )  # fmt: skip
     assert trio.try_run(2, "test", "-e", "/srv/stolen").status
     trio.run(1, "kill", pid)

@@ -172,7 +172,7 @@ def test_what_keeps_a_process(trio: Cluster, sleeper: str) -> None:
         " >/dev/null 2>&1 </dev/null & echo $!"
     )
     pid = trio.run(2, "sh", "-c", script).strip()
-    said = "it is in a network namespace of its own\ndescriptor 3 is this node's own: /run/utmp\n"
+    said = "the process is in a network namespace of its own\ndescriptor 3 is this node's own: /run/utmp\n"
     for node in (1, 2):
         path = f"/proc/{pid}/cantmove"
         wait_until(lambda: trio.run(node, "cat", path) == said, f"node{node} says why")  # noqa: B023
@@ -193,7 +193,7 @@ def check():
 assert check() == f"{me} can move\\n"
 seize, detach = 0x4206, 17
 assert ctypes.CDLL(None).ptrace(seize, traced.pid, 0, 0) == 0
-print(check() == f"{me}: it traces process {traced.pid}\\n", flush=True)
+print(check() == f"{me}: the process traces process {traced.pid}\\n", flush=True)
 traced.kill()
 """
 
@@ -206,7 +206,7 @@ def test_a_pinned_process_stays(trio: Cluster) -> None:
     script = "onnode -p 2 sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
     pid = trio.run(1, "sh", "-c", script).strip()
     wait_until(lambda: trio.run(1, "where_pid", pid) == "2\n", "it is there")
-    assert trio.run(3, "cat", f"/proc/{pid}/cantmove") == "it is pinned (onnode -p)\n"
+    assert trio.run(3, "cat", f"/proc/{pid}/cantmove") == "the process is pinned (onnode -p)\n"
     assert "Device or resource busy" in goto(trio, 1, pid, 3).err
     trio.run(1, "kill", "-9", pid)
 

@@ -126,10 +126,10 @@ def test_who_has_no_key_is_refused(trio: Cluster, key: str, order: dict[str, Any
 @pytest.mark.parametrize(
     ("fields", "why"),
     [
-        ({"version": 2}, "it speaks version 2, and we 1"),
-        ({"cluster": "other"}, "it is of cluster 'other', and we of 'ssi'"),
-        ({"node": 3}, "it says that it is node3"),
-        ({"node": 9}, "it says that it is node9"),
+        ({"version": 2}, "the peer speaks version 2, and we 1"),
+        ({"cluster": "other"}, "the peer is of cluster 'other', and we of 'ssi'"),
+        ({"node": 3}, "the peer says that it is node3"),
+        ({"node": 9}, "the peer says that it is node9"),
         ({"boot": "another"}, "this life of node1 is not in the view"),
     ],
 )

@@ -123,7 +123,7 @@ def test_who_is_not_registered_stays(calm_trio: Cluster) -> None:
     with burning(calm_trio, 1, 3, below="bash") as pids:
         wait_until(lambda: float(calm_trio.run(1, "loads", "-n", "1").split()[1]) > 2, "it is seen")
         assert find_nodes(calm_trio, pids) == [1, 1, 1]
-        assert "it is not below bash-ll" in why(calm_trio, pids[0])
+        assert "the process is not below bash-ll" in why(calm_trio, pids[0])
 
 
 def test_registered_programs_and_their_children_spread(calm_trio: Cluster) -> None:

@@ -190,8 +190,8 @@ time.sleep(1000)
     wait_until(lambda: trio.run(1, "cat", "/root/both").strip(), "it has forked")
     child = trio.run(1, "cat", "/root/both").strip()
     said = trio.run(2, "cat", f"/proc/{pid}/cantmove")
-    what = f"it holds a lock of {FILE}.both"
-    assert said == f"{what}, which process {child} has open together with it\n"
+    what = f"the process holds a lock of {FILE}.both"
+    assert said == f"{what}, which process {child} has open as well\n"
     trio.run(2, "kill", "-9", pid, child)
 
 

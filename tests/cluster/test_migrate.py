@@ -151,9 +151,9 @@ os.posix_spawn("/bin/true", ["true"], {}, file_actions=[
     ("words", "state", "reason"),
     [
         (["python3", "-c", LOST_FIRST], "Z", "its first thread has ended, and others run"),
-        (["python3", "-c", IN_VFORK], "D", "it waits for a child that it has made by vfork"),
+        (["python3", "-c", IN_VFORK], "D", "the process waits for a child made by vfork"),
         (["setpriv", "--bounding-set", "-setpcap", "sleep", "1000"], "S",
-         "it has dropped CAP_SETPCAP, and so could not come home"),
+         "the process has dropped CAP_SETPCAP, and so could not come home"),
     ],
     ids=["thread", "vfork", "capability"],
 )  # fmt: skip
@@ -176,7 +176,7 @@ def test_a_caller_without_capabilities_does_not_get_its_command_home(trio: Clust
     pid = trio.run(1, "sh", "-c", f"{lost} >/dev/null 2>&1 </dev/null & echo $!").strip()
     wait_until(lambda: trio.run(3, "where_pid", pid) == "2\n", "it runs")
     refused = trio.try_run(3, "migrate", "1", pid)
-    assert "it has dropped CAP_SETPCAP, and so cannot come home" in refused.err
+    assert "the process has dropped CAP_SETPCAP, and so cannot come home" in refused.err
     assert trio.run(3, "where_pid", pid) == "2\n"
     trio.run(1, "kill", pid)
 

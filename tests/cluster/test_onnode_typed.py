@@ -182,7 +182,7 @@ def test_a_whole_session_moves(shells: dict[int, Terminal]) -> None:
     one.type("bash\r")
     one.expect(PROMPT)
     one.type("migrate -s 2 $(ps -o sid= -p $$)\r")
-    one.expect("it waits for its turn at the terminal\r\n")
+    one.expect("and waits for its turn at the terminal\r\n")
     one.expect(PROMPT)
     work_at(one, 2)
     one.type("exit\r")

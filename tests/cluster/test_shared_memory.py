@@ -112,8 +112,8 @@ def test_who_shares_what_one_kernel_has_stays(trio: Cluster) -> None:
     parent, child = heard(process).split()
     found = [
         f"descriptor 3 is an eventfd that process {parent} has as well",
-        f"it shares anonymous memory with process {parent}",
-        f"it shares memory, /memfd:one, with process {parent}",
+        f"the process shares anonymous memory with process {parent}",
+        f"the process shares memory, /memfd:one, with process {parent}",
     ]
     for command in ("migrate", "checkpoint"):
         checked = trio.try_run(2, command, "--check", child)

@@ -148,7 +148,7 @@ def test_one_node_leaves_in_order(duo: Cluster) -> None:
     wait_until(lambda: duo.run(2, "clusternode_getstate", "1") == "DOWN\n", "node1 is DOWN")
     last = duo.try_run(2, "clusternode_shutdown", "2")
     assert (last.status, last.out) == (1, "")
-    assert "is the last one" in last.err
+    assert "is the last node" in last.err
     gone = duo.try_run(2, "clusternode_shutdown", "1")
     assert "node1 is DOWN, not UP" in gone.err
     duo.add(1)

@@ -56,7 +56,7 @@ def spoil(cluster: Cluster, node: int, images: str) -> None:
 
 def check_stays(
     cluster: Cluster, pid: str, node: int, images: str = "pagemap-*.img",
-    said: str = "it cannot come home",
+    said: str = "the process cannot come home",
 ) -> None:  # fmt: skip
     """Have a move to a node fail, and the process stay."""
     before = cluster.run(3, "where_pid", pid)
@@ -132,7 +132,7 @@ def test_its_stand_in_is_there_again(trio: Cluster, parent: Parent) -> None:
     for child in children:
         move(trio, child, 2)
     for images in IMAGES:
-        check_stays(trio, parent.pid, 2, images, "it cannot be restored")
+        check_stays(trio, parent.pid, 2, images, "the process cannot be restored")
         for child in children:
             assert trio.run(2, "ps", "-o", "ppid=", "-p", child).split() == [parent.pid]
     trio.run(3, "kill", "-STOP", children[0])

@@ -49,7 +49,7 @@ def test_keys_move_pin_and_signal(trio: Cluster, command: str) -> None:
         top.see(rf"^ +{pid} .* SP ")
         assert trio.try_run(1, "migrate", "3", pid).status == 1
         top.type("w")
-        top.see(r"cannot move: it is pinned \(migrate --pin\)")
+        top.see(r"cannot move: the process is pinned \(migrate --pin\)")
         top.type("p")
         top.see("is unpinned")
         assert trio.run(1, "migrate", "--check", pid) == f"{pid} can move\n"

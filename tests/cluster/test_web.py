@@ -124,7 +124,7 @@ def test_the_tour(trio: Cluster, page: Page) -> None:
     press(page, "Pin")
     go_to(9)
     press(page, "Can it move?")
-    expect(page.get_by_role("status")).to_contain_text("cannot move: it is pinned")
+    expect(page.get_by_role("status")).to_contain_text("cannot move: the process is pinned")
     assert "pinned" in trio.run(3, "cat", f"/proc/{pid}/cantmove")
     press(page, "Crash node2")
     go_to(10)

@@ -112,7 +112,7 @@ def test_unreadable_record_means_stale() -> None:
     ensure(made, Report())
     for text in ("", "[]", "{}", '{"format": 1, "inputs": [], "contents": ""}'):
         made.record.write_text(text)
-        assert explain_stale(made) == "unknown what it was built from"
+        assert explain_stale(made) == "built from unknown inputs"
 
 
 BUILD = """

@@ -452,7 +452,7 @@ def test_a_groups_file() -> None:
     ("text", "said"),
     [
         ("", "names no program"),
-        ("path", "line 1: it has not the form"),
+        ("path", "line 1: the line does not have the form"),
         ("path = bin/true", "line 1: 'bin/true' is no full path"),
         ("path = /bin/a\n\npath = /bin/b", "line 3: path is there twice"),
         ("path = /bin/a\nargs = 'a", "a quote"),
@@ -461,7 +461,7 @@ def test_a_groups_file() -> None:
         ("path = /bin/a\nerror_limit = 0", "no number"),
         ("path = /bin/a\nterm_signal = 99", "no signal"),
         ("path = /bin/a\nmember = b", "a group has a name and members"),
-        ("name = web", "it has no member"),
+        ("name = web", "the group has no member"),
         ("name = web\nmember = a important", "is no member"),
     ],
 )

@@ -61,7 +61,7 @@ def test_locks(tmp_path: Path) -> None:
     code = f"import fcntl; file = open('{tmp_path}/file', 'w'); fcntl.lockf(file, fcntl.LOCK_EX)"
     assert look(code) == []
     lease = code.replace("lockf(file, fcntl.LOCK_EX)", "fcntl(file, fcntl.F_SETLEASE, 1)")
-    assert look(lease) == [f"it holds a lock of {tmp_path}/file, a lease"]
+    assert look(lease) == [f"the process holds a lock of {tmp_path}/file, a lease"]
 
 
 def look(code: str) -> list[str]:
@@ -95,8 +95,8 @@ def test_what_comes_along_is_no_obstacle() -> None:
          "class F(ctypes.Structure): _fields_ = [('n', ctypes.c_ushort), ('p', ctypes.c_void_p)]\n"
          "code = (ctypes.c_uint64 * 1)(0x7fff000000000006)\n"
          "assert not ctypes.CDLL(None).prctl(22, 2, ctypes.byref(F(1, ctypes.addressof(code))))",
-         "it has a seccomp filter of its own"),
-        ("assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0", r"process \d+ traces it"),
+         "the process has a seccomp filter of its own"),
+        ("assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0", r"process \d+ traces this process"),
     ],
 )  # fmt: skip
 def test_an_obstacle_has_a_name(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,7 +128,7 @@ def sleeps(pid: int) -> bool:
          ["descriptor 3 is a Unix socket with descriptors that are not received yet"]),
         ("a, b = socket.socketpair(); a.setsockopt(1, socket.SO_PASSCRED, 1)\n"
          "if not os.fork(): a.close(); signal.pause()\nb.close()",
-         ["descriptor 3 is a Unix socket that is told who sends (SO_PASSCRED)"]),
+         ["descriptor 3 is a Unix socket that receives credentials (SO_PASSCRED)"]),
         ("c = socket.socket(socket.AF_UNIX)\n"
          "c.bind('\\0ssi-test-' + str(os.getpid())); c.listen()\n"
          "a = socket.socket(socket.AF_UNIX); a.connect(c.getsockname())\n"
@@ -161,11 +161,11 @@ if ctypes.CDLL(None).syscall(56, {flags} | signal.SIGCHLD, 0, 0, 0, 0) == 0: sig
 @pytest.mark.parametrize(
     ("code", "words"),
     [
-        ("a = mmap.mmap(-1, 4096)", "it shares anonymous memory with process {child}"),
+        ("a = mmap.mmap(-1, 4096)", "the process shares anonymous memory with process {child}"),
         ("a = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)", ""),
-        ("a = os.memfd_create('m')", "it shares memory, /memfd:m, with process {child}"),
+        ("a = os.memfd_create('m')", "the process shares memory, /memfd:m, with process {child}"),
         ("b = os.memfd_create('m'); os.ftruncate(b, 9); a = mmap.mmap(b, 9); os.close(b)",
-         "it shares memory, /memfd:m, with process {child}"),
+         "the process shares memory, /memfd:m, with process {child}"),
         ("a = os.eventfd(0)", "descriptor 3 is an eventfd that process {child} has as well"),
         ("a = select.epoll()", "descriptor 3 is an epoll that process {child} has as well"),
         ("a = ctypes.CDLL(None).inotify_init()",
@@ -181,8 +181,8 @@ def test_what_a_child_has_as_well(code: str, words: str, monkeypatch: pytest.Mon
 @pytest.mark.parametrize(
     ("flags", "words"),
     [
-        (0x400, "it shares its table of descriptors with process {child}"),
-        (0x200, "it shares its working directory with process {child}"),
+        (0x400, "the process shares its table of descriptors with process {child}"),
+        (0x200, "the process shares its working directory with process {child}"),
         (0, ""),
     ],
 )
@@ -223,7 +223,7 @@ def test_who_stopped_a_process() -> None:
             os.waitpid(process.pid, os.WUNTRACED)
             found = list_obstacles(process.pid, usual())
             assert found == (
-                ["it was stopped by SIGTTIN: it waits for its turn at the terminal"]
+                ["the process was stopped by SIGTTIN and waits for its turn at the terminal"]
                 if number == signal.SIGTTIN else []
             )  # fmt: skip
             # The process is stopped again as soon as it has a processor.

@@ -22,7 +22,7 @@ def test_news_of_watched_files(tmp_path: Path) -> None:
     libc.inotify_add_watch(fd, os.fsencode(tmp_path), 0x100)
     before = find()
     (tmp_path / "new").touch()
-    said = [f"descriptor {fd} has news of watched files that it has not read yet (inotify)"]
+    said = [f"descriptor {fd} has unread news of watched files (inotify)"]
     assert [one for one in find() if one not in before] == said
     os.read(fd, 1000)
     assert find() == before
@@ -43,7 +43,7 @@ def test_an_epoll_of_what_is_open_elsewhere() -> None:
             os._exit(0)
         os.close(kept)
         said = [
-            f"descriptor {waiting.fileno()} waits for what was descriptor {reader}, which another "
+            f"descriptor {waiting.fileno()} waits for former descriptor {reader}, which another "
             "process still has open (epoll)"
         ]
         assert [one for one in find() if one not in before] == said

@@ -21,12 +21,15 @@ STANDING = Standing(1, is_on=True, is_subject=True, obstacles=[], job=JOB)
     ("changes", "said"),
     [
         ({"is_on": False}, "the load leveller is off here"),
-        ({"is_subject": False}, "it is not below bash-ll"),
-        ({"obstacles": ["it is pinned", "a lock"]}, "it cannot move: it is pinned; a lock"),
+        ({"is_subject": False}, "the process is not below bash-ll"),
+        (
+            {"obstacles": ["it is pinned", "a lock"]},
+            "the process cannot move: it is pinned; a lock",
+        ),
         ({"job": None}, "hardly uses the processor"),
         ({"job": dataclasses.replace(JOB, here_s=0.5)}, "has been here for 0.5 s, and stays 1 s"),
         ({"job": dataclasses.replace(JOB, here_s=2, has_moved=True)}, "stays 5 s at least"),
-        ({}, "it is about to go to node2"),
+        ({}, "the process is about to go to node2"),
     ],
 )
 def test_why_it_stays(changes: dict[str, Any], said: str) -> None:
@@ -37,7 +40,9 @@ def test_why_it_stays(changes: dict[str, Any], said: str) -> None:
 def test_no_other_node_is_better() -> None:
     assert "nothing is known of other nodes" in explain_stay(STANDING, {1: BUSY})
     said = explain_stay(STANDING, {1: BUSY, 2: BUSY})
-    assert "no node would serve it better: node1 has 2.0 processes for each processor" in said
+    assert (
+        "no node would serve the process better: node1 has 2.0 processes for each processor" in said
+    )
 
 
 def test_why_it_was_moved() -> None:
