@@ -5,7 +5,7 @@ PYTHON ?= /usr/bin/python3
 PREFIX ?= /usr/local
 BASH_COMPLETION ?= $(PREFIX)/share/bash-completion/completions
 ZSH_COMPLETION ?= $(PREFIX)/share/zsh/site-functions
-MANUAL ?= $(PREFIX)/share/man/man1
+MANUAL ?= $(PREFIX)/share/man
 DIST ?= build/dist
 
 VENV := .venv
@@ -66,7 +66,7 @@ demo: setup
 # -- testing -----------------------------------------------------------------------------------
 
 check: $(STAMP)
-	$(PYTEST) tests/lint tests/unit
+	$(PYTEST) -m 'not slow' tests/lint tests/unit
 
 check-node: $(STAMP)
 	$(PYTEST) -m node tests
@@ -81,7 +81,7 @@ check-slow: $(STAMP)
 test: ALSO = test
 test: setup
 	bin/ssi doctor || true
-	$(PYTEST) -n 2 --dist loadfile tests/lint tests/unit tests/install
+	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
 	bin/ssi build all
 	$(VENV)/bin/python -P tools/test_clusters.py $(WORKERS)
 
@@ -97,8 +97,8 @@ install: $(STAMP) $(XTERM)
 	bin/ssi completion bash >'$(DESTDIR)$(BASH_COMPLETION)/ssi'
 	for name in $(LINKS); do ln -sfn ssi '$(DESTDIR)$(BASH_COMPLETION)/'$$name; done
 	bin/ssi completion zsh >'$(DESTDIR)$(ZSH_COMPLETION)/_ssi'
-	bin/ssi completion man >'$(DESTDIR)$(MANUAL)/ssi.1'
-	chmod 644 '$(DESTDIR)$(BASH_COMPLETION)/ssi' '$(DESTDIR)$(ZSH_COMPLETION)/_ssi' '$(DESTDIR)$(MANUAL)/ssi.1'
+	umask 022; PYTHONPATH=src $(VENV)/bin/python -P -m ssi.cli.manual '$(DESTDIR)$(MANUAL)'
+	chmod 644 '$(DESTDIR)$(BASH_COMPLETION)/ssi' '$(DESTDIR)$(ZSH_COMPLETION)/_ssi'
 
 package: setup
 	bin/ssi build all
@@ -106,7 +106,8 @@ package: setup
 
 uninstall:
 	for name in ssi $(LINKS); do rm -f '$(DESTDIR)$(PREFIX)/bin/'$$name '$(DESTDIR)$(BASH_COMPLETION)/'$$name; done
-	rm -f '$(DESTDIR)$(ZSH_COMPLETION)/_ssi' '$(DESTDIR)$(MANUAL)/ssi.1'
+	rm -f '$(DESTDIR)$(ZSH_COMPLETION)/_ssi'
+	cd '$(DESTDIR)$(MANUAL)' 2>/dev/null || exit 0; rm -f man1/ssi.1 man1/ssi-*.1 man5/ssiuml.conf.5
 	rm -rf '$(DESTDIR)$(LIBRARY)'
 
 clean:

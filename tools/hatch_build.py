@@ -21,14 +21,18 @@ class Hook(BuildHookInterface):  # type: ignore[misc]
 
     def initialize(self, _version: str, build_data: dict[str, Any]) -> None:
         top = Path(self.root)
+        # pip provides the build's packages through PYTHONPATH.
+        path = os.pathsep.join([str(top / "src"), os.environ.get("PYTHONPATH", "")])
+        environment = {**os.environ, "PYTHONPATH": path}
+        pages = str(top / "build/man")
+        subprocess.run([sys.executable, "-m", "ssi.cli.manual", pages], env=environment, check=True)
+        build_data["shared_data"][pages] = "share/man"
         xterm = top / "src/ssi/web/static/xterm"
         if not xterm.exists():
-            environment = {**os.environ, "PYTHONPATH": str(top / "src")}
             # All but `ssi web` works without xterm.js.
             subprocess.run(
                 [sys.executable, top / "tools/fetch_xterm.py", xterm], env=environment, check=False
             )
         if shipped := os.environ.get("SSI_SHIPPED"):
             build_data["force_include"][shipped] = "ssi_home/shipped"
-            build_data["shared_data"][f"{shipped}/ssi.1"] = "share/man/man1/ssi.1"
             build_data.update(tag="py3-none-linux_x86_64", pure_python=False)

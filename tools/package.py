@@ -13,8 +13,6 @@ import tomllib
 from pathlib import Path
 
 from ssi.cli.completion import render_script
-from ssi.cli.main import VERSION, make_parser
-from ssi.cli.manual import render_manual
 from ssi.host import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.packages import Need, read_packages
@@ -60,7 +58,7 @@ def write(path: Path, text: str) -> None:
 def make_wheel(work: Path) -> Path:
     """Return the wheel, which has all files that need a compiler."""
     shipped, built = work / "shipped", find_artifacts()
-    write(shipped / "ssi.1", render_manual(make_parser(), VERSION))
+    shipped.mkdir()
     for path in built.kernel, built.ramdisk, built.software:
         if not path:
             sys.exit("the images are missing: run `ssi build all`")

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from support.clusters import Cluster, wait_until
 
 # Prints each transition that the pollable descriptor reports.
@@ -67,3 +69,9 @@ def test_registers(trio: Cluster) -> None:
     for name in ("test/word", "test/sum"):
         trio.run(2, "clreg", "delete", name)
     assert trio.try_run(1, "clreg", "get", "test/word").status == 1
+
+
+@pytest.mark.parametrize("page", ["onnode", "libssi", "inittab.ssi"])
+def test_man_shows_the_pages_of_the_cluster(trio: Cluster, page: str) -> None:
+    shown = trio.try_run(2, "man", page)
+    assert (f"{page} - " in shown.out, shown.err) == (True, "")

@@ -48,7 +48,7 @@ def test_exit_statuses_are_those_of_onnode(busy: Cluster) -> None:
     unknown = busy.try_run(1, "fast", "no-such-command")
     assert (unknown.status, unknown.err.split(":")[:2]) == (127, ["fast", " node3"])
     assert "no command is given" in busy.try_run(1, "fast").err
-    assert "usage: fast [-h] [-p] ..." in busy.run(1, "fast", "--help")
+    assert "usage: fast [-h] [-p] CMD [ARG...]" in busy.run(1, "fast", "--help")
 
 
 def test_a_silent_node_is_skipped(busy: Cluster) -> None:

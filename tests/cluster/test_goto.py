@@ -172,7 +172,8 @@ def test_what_keeps_a_process(trio: Cluster, sleeper: str) -> None:
         " >/dev/null 2>&1 </dev/null & echo $!"
     )
     pid = trio.run(2, "sh", "-c", script).strip()
-    said = "the process is in a network namespace of its own\ndescriptor 3 is this node's own: /run/utmp\n"
+    said = "the process is in a network namespace of its own\n"
+    said += "descriptor 3 is this node's own: /run/utmp\n"
     for node in (1, 2):
         path = f"/proc/{pid}/cantmove"
         wait_until(lambda: trio.run(node, "cat", path) == said, f"node{node} says why")  # noqa: B023

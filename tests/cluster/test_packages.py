@@ -59,6 +59,7 @@ def start_two(stranger: Person, images: Images) -> str:
             ["chown", "-hR", f"{pwd.getpwuid(stranger.uid).pw_name}:", stranger.home], check=True
         )
     assert list(stranger.top.rglob("static/xterm/xterm.js"))
+    assert (stranger.top / "share/man/man1/ssi-start.1").exists()
     ssi = Ssi(stranger, images)
     assert "web" in ssi("--help")
     begun = ssi.try_("start", "2", "--token", "4000", within_s=1000)

@@ -51,6 +51,20 @@ def test_commands_are_there_and_run(prefix: Path, tmp_path: Path) -> None:
     assert helped.stdout.startswith("usage: ssi start ")
 
 
+@pytest.mark.parametrize("page", ["ssi", "ssi-start", "ssiuml.conf"])
+def test_man_finds_the_pages(prefix: Path, tmp_path: Path, page: str) -> None:
+    shown = run(Path("env"), f"PATH={prefix}/bin:/usr/bin", "man", page, home=tmp_path)
+    assert f"{page} - " in shown.stdout
+
+
+def test_bash_completes_a_verb(prefix: Path, tmp_path: Path) -> None:
+    script = (
+        f". {prefix}/share/bash-completion/completions/ssi; COMP_WORDS=(ssi mig) COMP_CWORD=1;"
+        '$(complete -p ssi | sed "s/.*-F //"); echo "${COMPREPLY[@]}"'
+    )
+    assert run(Path("bash"), "-c", script, home=tmp_path).stdout == "migrate\n"
+
+
 def test_nothing_leads_back_to_the_checkout(prefix: Path) -> None:
     for path in prefix.rglob("*"):
         if path.is_symlink():

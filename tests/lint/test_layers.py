@@ -22,7 +22,8 @@ MAY_IMPORT = {
     "web": {"web", "monitor", "host", "common"},
     # A node's code is packed into the ramdisk without any of the host's code.
     "node": {"node", "common"},
-    "cli": {"cli", "top", "web", "monitor", "host", "common"},
+    "manual": {"manual", "node"},
+    "cli": {"cli", "manual", "top", "web", "monitor", "host", "common"},
     # A node's users import the API, which asks the daemon and is no part of the daemon.
     "api": {"common"},
 }

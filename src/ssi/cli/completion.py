@@ -84,10 +84,10 @@ def run(args: argparse.Namespace) -> int:
     if args.what in SHELLS:
         print_line(render_script(args.what))
     elif args.what == MANUAL:
-        from ssi.cli.main import VERSION, make_parser  # noqa: PLC0415 - as below
-        from ssi.cli.manual import render_manual  # noqa: PLC0415 - only for this
+        from ssi.cli.manual import list_pages  # noqa: PLC0415 - only this branch needs the pages
+        from ssi.manual.page import render_page  # noqa: PLC0415 - the same
 
-        print_line(render_manual(make_parser(), VERSION))
+        print_line(render_page("ssi.1", list_pages()["ssi.1"]))
     else:
         for name in _list_names(args.what):
             print_line(str(name))

@@ -1,43 +1,31 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The manual page ssi(1), made from the command line's parser."""
+"""The host's manual pages. `make install` runs `python -m ssi.cli.manual FOLDER`."""
 
 from __future__ import annotations
 
 import argparse
+import sys
+from pathlib import Path
 
-WIDTH = 78
-
-HEAD = """\
-.TH SSI 1 "" "ssi {version}" "User Commands"
-.SH NAME
-ssi \\- run single system image clusters of virtual nodes
-.SH SYNOPSIS
-.B ssi
-.I VERB
-[\\fIOPTION\\fR]... [\\fIARGUMENT\\fR]...
-.SH DESCRIPTION
-"""
+from ssi.cli.main import VERBS, make_parser
+from ssi.manual.page import Sections, add_parser, read_texts, write_pages
 
 
-def _quote(text: str) -> str:
-    """Return lines that troff prints as they are."""
-    lines = text.replace("\\", "\\e").replace("-", "\\-").splitlines()
-    return "".join(f"\\&{line}\n" if line[:1] in {".", "'"} else f"{line}\n" for line in lines)
-
-
-def _format(prog: str) -> argparse.HelpFormatter:
-    return argparse.RawDescriptionHelpFormatter(prog, width=WIDTH)
-
-
-def render_manual(parser: argparse.ArgumentParser, version: str) -> str:
-    """Return the page: the output of `ssi -h`, then of `ssi VERB -h` for each verb."""
+def list_pages() -> dict[str, Sections]:
+    """Return ssi(1), a page for each verb, and ssiuml.conf(5)."""
+    pages, parser = read_texts("host.toml"), make_parser()
     (verbs,) = (
         action.choices
         for action in parser._actions  # noqa: SLF001 - argparse has no other way to its subparsers
         if isinstance(action, argparse._SubParsersAction)  # noqa: SLF001 - the same
     )
-    text = HEAD.format(version=version) + f".nf\n{_quote(parser.format_help())}.fi\n"
-    for verb, subparser in verbs.items():
-        subparser.formatter_class = _format
-        text += f".SH {verb.upper()}\n.nf\n{_quote(subparser.format_help())}.fi\n"
-    return text
+    listed = "\n".join(f"ssi-{verb}(1) :: {summary}" for verb, summary in VERBS.items())
+    pages["ssi.1"] = add_parser({"VERBS": listed, **pages["ssi.1"]}, parser)
+    for verb, summary in VERBS.items():
+        page = f"ssi-{verb}.1"
+        pages[page] = add_parser({"NAME": summary, **pages[page]}, verbs[verb])
+    return pages
+
+
+if __name__ == "__main__":
+    write_pages(list_pages(), Path(sys.argv[1]))

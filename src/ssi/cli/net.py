@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi net`: partitions, losses and delays of the virtual network, on purpose.
 
-partition 1,2 3   frames pass only inside a group; the unlisted nodes form one more group
+partition 1,2 3   frames pass only inside a group; the rest is one more
 drop 1 2 10%      lose frames between two nodes, both ways (or: drop all 10%)
 delay all 50ms±10ms
 heal              no faults any more

@@ -123,7 +123,7 @@ LINKS = {
 
 FOLDERS = (
     "usr/include/sys", "usr/lib/python3", "usr/lib/python3/dist-packages", "root/dbdemo",
-    CRIU_WITHOUT,
+    CRIU_WITHOUT, "usr/share/man", "usr/share/man/man1", "usr/share/man/man3", "usr/share/man/man5",
 )  # fmt: skip
 """Folders that may be missing in a root without a compiler or third-party Python modules."""
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import io
 import os
 import stat
+import sys
 import tarfile
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
@@ -14,10 +15,11 @@ from pathlib import Path
 from ssi.common.addresses import NAME_SERVER, node_address, node_name
 from ssi.common.nodes import MAX_NODE
 from ssi.host.build import compiled
+from ssi.host.build.command import Command, run
 from ssi.host.build.digest import list_files
 from ssi.host.build.ramdisk import BUILDER, own_sources
 from ssi.host.build.recipe import Recipe
-from ssi.host.paths import IMAGE, TOP
+from ssi.host.paths import IMAGE, NATIVE, TOP
 
 OURS = "usr/lib/ssi"
 COMMON_TREE = IMAGE / "rootfs/tree"
@@ -91,6 +93,13 @@ def _add(tar: tarfile.TarFile, name: str, path: Path) -> None:
         tar.addfile(_member(name, mode, status.st_size), file)
 
 
+def _make_pages(folder: Path) -> dict[str, Path]:
+    """Return the manual pages by their paths in the root; the host imports no code of the nodes."""
+    argv = [sys.executable, "-P", "-m", "ssi.manual.node", str(NATIVE / "libssi/ssi.h")]
+    run(Command([*argv, folder / "usr/share/man"], env={"PYTHONPATH": str(TOP / "src")}))
+    return {str(path.relative_to(folder)): path for path in list_files(folder)}
+
+
 def write_overlay(recipe: Recipe, target: Path) -> None:
     """Write the tar with our own files; the same files give the same tar."""
     files = {name: path for path, name in list_overlay(recipe)}
@@ -98,6 +107,7 @@ def write_overlay(recipe: Recipe, target: Path) -> None:
         tempfile.TemporaryDirectory(prefix="ssi-root-") as folder,
         tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar,
     ):
+        files |= _make_pages(Path(folder) / "pages")
         _write_files(tar, {**compiled.compile_products(Path(folder)), **files})
         for name, text in generated_files().items():
             data = text.encode()

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from ssi.host import native
 from ssi.host.build import compiled, overlay
-from ssi.host.build.digest import digest_file, digest_files, digest_text
+from ssi.host.build.digest import digest_file, digest_files, digest_text, list_files
 from ssi.host.build.installer import Installation, install
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import Artifact
 from ssi.host.build.recipe import read_recipe
 from ssi.host.disk import make_blank
-from ssi.host.paths import NATIVE
+from ssi.host.paths import NATIVE, TOP
 
 SIZE = 8 << 30
 """The size that nodes see; the sparse image takes room only for written data."""
@@ -33,6 +33,7 @@ def software_artifact(options: BuildOptions) -> Artifact:
         **{name: digest_file(path) for path, name in overlay.list_overlay(recipe)},
         **{name: digest_text(text) for name, text in overlay.generated_files().items()},
         **digest_files(compiled.list_sources(), NATIVE),
+        **digest_files(list_files(TOP / "src/ssi/manual"), TOP),
         **{name: digest_file(own / name) for name in SOFTWARE},
         "native.py": digest_file(Path(native.__file__)),
         "compiler": native.find_quick_compiler(),

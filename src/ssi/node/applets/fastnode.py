@@ -35,3 +35,6 @@ def _parser() -> Parser:
         "speed and memory. This node is chosen unless another is clearly better.",
         json=True,
     )
+
+
+PARSERS = [_parser]

@@ -198,3 +198,12 @@ def _telinit_parser() -> Parser:
 
 def _runlevel_parser() -> Parser:
     return Parser("runlevel", "Print the previous (N: none) and the current runlevel.", json=True)
+
+
+PARSERS = [
+    _shutdown_parser,
+    _node_parser,
+    _telinit_parser,
+    _runlevel_parser,
+    *(functools.partial(_now_parser, name) for name in ("halt", "poweroff", "reboot")),
+]

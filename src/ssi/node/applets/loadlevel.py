@@ -141,3 +141,6 @@ def _loads_parser() -> Parser:
     )
     parser.add_argument("-n", dest="node", metavar="NODE", help="only the load of NODE")
     return parser
+
+
+PARSERS = [_level_parser, _loads_parser]

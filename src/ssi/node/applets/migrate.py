@@ -130,3 +130,6 @@ def _parser() -> Parser:
     parser.add_argument("node", metavar="NODE", help="the node's number")
     parser.add_argument("pid", metavar="PID", nargs="*", help="a process of any node")
     return parser
+
+
+PARSERS = [_parser]

@@ -158,3 +158,6 @@ def _parser() -> Parser:
     shown.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
     return parser
+
+
+PARSERS = [_parser]

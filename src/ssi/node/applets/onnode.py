@@ -230,8 +230,12 @@ def _parse_number(text: str) -> int:
 def _parser(name: str) -> Parser:
     where = LEAST if name == "fast" else NAMED
     parser = Parser(name, f"Run CMD on {where} {AS_HERE}")
+    parser.usage = f"{name} [-h] [-p] {'' if name == 'fast' else 'NODE '}CMD [ARG...]"
     parser.add_argument("-p", dest="pin", action="store_true", help="pin CMD to that node")
     if name != "fast":
         parser.add_argument("node", metavar="NODE", type=_parse_number, help="1 or node1")
     parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
     return parser
+
+
+PARSERS = [*(functools.partial(_parser, name) for name in ("onnode", "fast"))]

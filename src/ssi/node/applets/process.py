@@ -75,3 +75,6 @@ def _parser() -> Parser:
     )
     parser.add_argument("pid", metavar="PID", help="any process of the cluster")
     return parser
+
+
+PARSERS = [_parser]

@@ -88,16 +88,11 @@ class Query:
         """Register the applets with `server`."""
         server.serve("cluster", parsed(_cluster_parser, self.cluster))
         server.serve("clusternode_setstate", parsed(_set_parser, self.set_state))
-        of_node = ("node",)
-        for command, name, words, description in (
-            (self.name, "clustername", (), "Print the cluster's name."),
-            (self.number, "clusternode_num", (), "Print this node's number."),
-            (self.available, "clusternode_avail", of_node,
-             "Print 1 and exit with 0 if NODE is UP, else 0 and 1."),
-            (self.state, "clusternode_getstate", of_node, f"Print the state of NODE: {STATES}."),
+        for name, command in (
+            ("clustername", self.name), ("clusternode_num", self.number),
+            ("clusternode_avail", self.available), ("clusternode_getstate", self.state),
         ):  # fmt: skip
-            make = functools.partial(_plain_parser, name, description, words)
-            server.serve(name, parsed(make, command))
+            server.serve(name, parsed(functools.partial(_plain_parser, name), command))
 
     async def cluster(self, words: Namespace, _: Request, output: Output) -> int:
         """Show the members, all nodes, or one node."""
@@ -173,10 +168,17 @@ async def _emit(output: Output, words: Namespace, value: object, text: str) -> i
     return 0
 
 
-def _plain_parser(name: str, description: str, words: Iterable[str]) -> Parser:
-    parser = Parser(name, description, json=True)
-    for word in words:
-        parser.add_argument(word, metavar="NODE", help="number of the node")
+PLAIN = {"clustername": "Print the cluster's name.", "clusternode_num": "Print this node's number."}
+OF_NODE = {
+    "clusternode_avail": "Print 1 and exit with 0 if NODE is UP, else print 0 and exit with 1.",
+    "clusternode_getstate": f"Print the state of NODE: {STATES}.",
+}
+
+
+def _plain_parser(name: str) -> Parser:
+    parser = Parser(name, OF_NODE.get(name) or PLAIN[name], json=True)
+    if name in OF_NODE:
+        parser.add_argument("node", metavar="NODE", help="number of the node")
     return parser
 
 
@@ -200,3 +202,10 @@ def _set_parser() -> Parser:
     parser.add_argument("node", metavar="NODE", help="number of the node")
     parser.add_argument("state", metavar="STATE", help=f"one of {STATES}")
     return parser
+
+
+PARSERS = [
+    _cluster_parser,
+    _set_parser,
+    *(functools.partial(_plain_parser, name) for name in PLAIN | OF_NODE),
+]

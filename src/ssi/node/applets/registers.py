@@ -114,3 +114,6 @@ def _parser() -> Parser:
     parser.add_argument("--json", action="store_true", help="with list: print JSON")
     parser.add_argument("words", metavar="VERB", nargs="*", help="the action (default: list)")
     return parser
+
+
+PARSERS = [_parser]

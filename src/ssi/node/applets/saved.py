@@ -129,3 +129,6 @@ def _restart() -> Parser:
     )
     parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
     return parser
+
+
+PARSERS = [_checkpoint, _restart]

@@ -236,3 +236,6 @@ def _add_places(group: argparse._ArgumentGroup) -> None:
     add("-a", action="store_true", help="a path with other arguments counts as another program")
     add("-c", metavar="WORD=STATUS", action="append", help="down: after this exit status the "
         "program stays down; reject: the program restarts on another node")  # fmt: skip
+
+
+PARSERS = [_keepalive_parser, _parser]

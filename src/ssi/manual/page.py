@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A manual page in troff.
+
+A page's text is a TOML table whose keys are headings. An empty line ends a paragraph, an indented
+paragraph keeps its lines, and the lines of a list have the form `TERM :: MEANING`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+import textwrap
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+
+Sections = dict[str, str]
+
+FIRST = ("NAME", "SYNOPSIS", "DESCRIPTION", "OPTIONS")
+WIDTH = 72
+
+
+def read_texts(name: str) -> dict[str, Sections]:
+    """Return the texts of a file beside this module, by page, such as "onnode.1"."""
+    return tomllib.loads(Path(__file__).with_name(name).read_text(encoding="utf-8"))
+
+
+def add_parser(text: Sections, parser: argparse.ArgumentParser) -> Sections:
+    """Return `text` with the synopsis, the description and the options of `parser`."""
+    formatter = argparse.HelpFormatter(parser.prog, width=WIDTH)
+    # argparse has no public way to list or to format single arguments.
+    actions = [one for one in parser._actions if one.help != argparse.SUPPRESS]
+    formatter.add_usage(parser.usage, actions, parser._mutually_exclusive_groups, prefix=" " * 7)
+    options = [
+        f"{formatter._format_action_invocation(one)} :: {formatter._expand_help(one)}"
+        for one in actions if one.help
+    ]  # fmt: skip
+    parts = (parser.description, parser.epilog, text.get("DESCRIPTION"))
+    return {
+        **text, "SYNOPSIS": formatter.format_help(), "OPTIONS": "\n".join(options),
+        "DESCRIPTION": "\n\n".join(filter(None, parts)),
+    }  # fmt: skip
+
+
+def _quote(text: str) -> str:
+    text = text.replace("\\", r"\e").replace("-", r"\-").replace("'", r"\(aq")
+    text = re.sub(r"`([^`]+)`", r"\\fB\1\\fR", text)
+    text = re.sub(r"[^\0-\x7f]", lambda found: rf"\[u{ord(found[0]):04X}]", text)
+    return "".join(f"\\&{line}\n" for line in text.splitlines())
+
+
+def _render_paragraph(text: str) -> str:
+    if " :: " in text:
+        items = (line.partition(" :: ") for line in text.splitlines())
+        return "".join(f".TP\n{_quote(f'`{term}`')}{_quote(means)}" for term, _, means in items)
+    if "  " in text:  # indented, or with columns
+        return f".PP\n.nf\n{_quote(textwrap.dedent(text))}.fi\n"
+    return f".PP\n{_quote(text)}"
+
+
+def render_page(page: str, text: Sections) -> str:
+    """Return the source of a page."""
+    name, _, section = page.rpartition(".")
+    source = f'.TH {name.upper()} {section} "" ssi\n.nh\n.ad l\n'
+    source += f".SH NAME\n{name} \\- {text['NAME']}\n"
+    for heading in dict.fromkeys((*FIRST, *text)):
+        if heading in text and heading != "NAME":
+            paragraphs = text[heading].strip("\n").split("\n\n")
+            source += f".SH {heading}\n" + "".join(map(_render_paragraph, paragraphs))
+    return source
+
+
+def write_pages(texts: Mapping[str, Sections], folder: Path) -> None:
+    """Write pages below `folder`, in the layout of /usr/share/man."""
+    for page, text in texts.items():
+        path = folder / f"man{page[-1]}" / page
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(render_page(page, text))

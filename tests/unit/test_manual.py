@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The manual pages of the host and of the nodes."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from ssi.cli import manual
+from ssi.cli.main import make_parser
+from ssi.host.build import compiled
+from ssi.host.paths import NATIVE
+from ssi.manual import node
+from ssi.manual.page import render_page
+
+HEADER = NATIVE / "libssi/ssi.h"
+HOST, NODE = manual.list_pages(), node.list_pages(HEADER)
+
+
+@pytest.mark.parametrize("page", [*HOST, *NODE])
+def test_a_page_formats_and_its_references_exist(page: str) -> None:
+    pages = HOST if page in HOST else NODE
+    shown = subprocess.run(
+        ["groff", "-man", "-Tutf8", "-P-cbou", "-ww"], input=render_page(page, pages[page]),
+        capture_output=True, text=True, check=True,
+    )  # fmt: skip
+    assert not shown.stderr
+    assert "SYNOPSIS" in shown.stdout
+    assert " :: " not in shown.stdout
+    for name, section in re.findall(r"(\S+)\((\d)\)", pages[page]["SEE ALSO"]):
+        assert f"{name}.{section}" in pages
+
+
+def test_each_command_of_a_node_has_a_page() -> None:
+    paths = (*compiled.LINKS, *(product.name for product in compiled.PRODUCTS))
+    assert {f"{Path(path).name}.1" for path in paths if "bin/" in path} <= set(NODE)
+
+
+def test_libssi_has_each_function_of_the_header() -> None:
+    declared = re.findall(r"^\w.*\);$", HEADER.read_text(), re.MULTILINE)
+    listed = NODE["libssi.3"]["FUNCTIONS"].splitlines()
+    assert [line.partition(" :: ")[0] for line in listed] == declared
+
+
+def test_the_examples_of_the_host_parse() -> None:
+    parser = make_parser()
+    for text in HOST.values():
+        for words in re.findall(r"^  ssi (.*)", text["EXAMPLES"], re.MULTILINE):
+            assert parser.parse_args(shlex.split(words, comments=True)).run
