@@ -28,7 +28,7 @@ class HostFacts:
     """The facts that only the supervisor knows."""
 
     phases: Mapping[NodeNumber, str]
-    """Of the nodes whose kernels run."""
+    """The phases of the nodes whose kernels run."""
     troubles: Mapping[NodeNumber, str]
     """The reasons why nodes wait or were lost."""
     faults: Sequence[str]
@@ -38,7 +38,7 @@ class Access(abc.ABC):
     """All methods raise SsiError."""
 
     name: str
-    """Of the cluster, for a title."""
+    """The cluster's name, for a title."""
     node = 0
     """The node that runs the commands; 0 for the lowest member."""
 

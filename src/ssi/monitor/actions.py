@@ -34,7 +34,7 @@ class Verb(enum.StrEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Action:
-    """`word` is a node or a signal, as the user gave it."""
+    """`word` is the user's text for a node or a signal."""
 
     verb: Verb
     word: str = ""

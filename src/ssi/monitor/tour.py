@@ -18,7 +18,7 @@ Check = Callable[[Picture, int], object]
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Step:
-    """In the texts, {other} is a node besides the one that runs the commands."""
+    """In the texts, {other} is a node that does not run the commands."""
 
     title: str
     task: str

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A channel is a WebSocket on which the server waits until the page has used what it got.
+"""A channel is a WebSocket on which the server waits until the page has used each message.
 
 So a page that sleeps, or a slow network, fills no buffer and gets no stale pictures afterwards.
 """
@@ -45,7 +45,7 @@ class Channel:
 
 
 async def race(*works: Coroutine[Any, Any, object]) -> None:
-    """Do all works until the first one ends; raises the error of that one."""
+    """Run all works until the first work ends; raises that work's error."""
     tasks = [asyncio.create_task(work) for work in works]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -41,7 +41,7 @@ class _Viewer:
 
     async def tell(self) -> None:
         """Send the parts that have changed; an empty message shows that the server lives."""
-        # A page that wakes up keeps its old picture until the new one has come.
+        # A page that wakes up keeps its old picture until the new picture arrives.
         await self._wait(lambda: self._picture.contact is not Contact.WAITING)
         while True:
             told, now = self._told, self._describe()

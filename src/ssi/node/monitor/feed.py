@@ -40,7 +40,7 @@ class Feed:
         self._sampler = Sampler(cluster.node, interface)
         self._sampling: asyncio.Task[tuple[Usage, list[Process]]] | None = None
         self._readers: set[int] = set()
-        """The processes that read a feed here; samples leave them out."""
+        """The processes that read a feed here; samples omit these processes."""
         ics.serve("sample", self._answer_sample)
         space.places.on_arrival.append(self._note_move)
 

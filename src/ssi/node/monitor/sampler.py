@@ -42,7 +42,7 @@ class Rates:
         return rate
 
     def forget_old(self, now_s: float) -> None:
-        """Forget the counters that nobody has updated for LONGEST_S."""
+        """Forget the counters that have had no update for LONGEST_S."""
         self._known = {key: one for key, one in self._known.items() if now_s - one[0] < LONGEST_S}
 
 
@@ -59,7 +59,7 @@ def count_network(devices: str, interface: str) -> int:
 
 
 class Sampler:
-    """The sampler of one node; all monitors share it."""
+    """The sampler of one node, shared by all monitors."""
 
     def __init__(self, node: int, interface: str) -> None:
         self._node = node

@@ -30,5 +30,5 @@ function connect() {
 }
 
 new Tab("Logs", byId("logs"), connect);
-on(["contact"], connect); // the server, or the cluster, may be a new one
+on(["contact"], connect); // the server, or the cluster, may have restarted
 byId("log-search").oninput = show;
