@@ -363,6 +363,14 @@ def test_a_descriptor_of_a_process_that_runs_elsewhere_still(trio: Cluster) -> N
         holder.wait()
 
 
+def test_a_descriptor_of_a_process_that_has_moved_here(trio: Cluster) -> None:
+    pid = int(trio.run(1, "sh", "-c", "setsid sleep 1000 </dev/null >/dev/null 2>&1 & echo $!"))
+    holder = Holder(trio, 2, pid)
+    trio.run(1, "migrate", "2", str(pid))
+    assert holder.send(signal.SIGTERM) == "None\n"
+    holder.wait()
+
+
 def test_a_descriptor_of_a_process_of_a_dead_node(trio: Cluster) -> None:
     target = Target(trio, 3, ALICE)
     holder = Holder(trio, 1, target.pid)

@@ -233,7 +233,8 @@ class Foreign:
         """
         if pid < 0:
             return Verdict(error=errno.EINVAL if thread else errno.ESRCH)
-        if self.is_here(call, pid):
+        # A pidfd with `begun` is one of /dev/ssi, by which the kernel itself cannot send.
+        if not begun and self.is_here(call, pid):
             return GO_ON
         if not 0 <= number <= MAX_SIGNAL:
             return Verdict(error=errno.EINVAL)
