@@ -151,9 +151,10 @@ def test_runlevels(trio: Cluster) -> None:
     assert trio.run(3, "runlevel") == "3 4\n"
     wait_until(lambda: services(trio) == [(where, "both"), (where, "four")], "runlevel 4")
     assert read(trio, RUNS).count(f"{where} both") == 1, "it went on"
-    refused = trio.try_run(3, "telinit", "9")
-    assert (refused.status, refused.out) == (2, "")
-    assert "no runlevel" in refused.err
+    for wrong in "9", "23", "":
+        refused = trio.try_run(3, "telinit", wrong)
+        assert (refused.status, refused.out) == (2, "")
+        assert "no runlevel" in refused.err
 
 
 def test_telinit_tells_of_lines_that_are_none(trio: Cluster) -> None:

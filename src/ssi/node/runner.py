@@ -17,8 +17,6 @@ from ssi.node.root import USERLAND, is_mounted
 NAME = "run"
 MAX_ID = 2**32 - 2
 NOT_EXECUTABLE, NOT_FOUND = 126, 127  # as a shell has it
-MOST = 100
-"""Commands at a time: each takes half a dozen of the daemon's descriptors."""
 
 STDIN_WINDOW = frames.MAX_FRAME
 """Bytes of standard input that may be under way before the command has taken them."""

@@ -96,3 +96,10 @@ def test_an_older_root_is_left_as_it_is(root: Path) -> None:
     (root / FUNCTIONS).unlink()
     update_scripts(root)
     assert not list((root / "etc/init.d").iterdir())
+
+
+def test_a_unit_with_an_open_quote_is_skipped(root: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (root / "etc/systemd/system/server.service").write_text("[Service]\nExecStart=echo it's\n")
+    update_scripts(root)
+    assert find_services(root) == ()
+    assert "server.service" in caplog.text

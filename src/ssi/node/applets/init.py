@@ -131,7 +131,7 @@ class InitApplets:
             return 1 if inittab.faults else 0
         if level in LEVEL_MEANS:
             await self._plan(request, LEVEL_MEANS[level], time.time(), "")
-        elif level in LEVELS:
+        elif level in set(LEVELS):
             await self._commit("level", level=level)
         else:
             raise UsageError(f"{words.level!r} is no runlevel", hint="0 to 6, S, or q")

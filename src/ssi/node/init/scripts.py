@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from pathlib import Path
 
@@ -16,6 +17,8 @@ LINK = "S50"
 
 FUNCTIONS = "usr/lib/ssi/unit-functions"
 """The functions that all generated scripts need; an older root lacks the file."""
+
+logger = logging.getLogger(__name__)
 
 UNITS = ("etc/systemd/system", "usr/lib/systemd/system")
 WANTED = "etc/systemd/system/multi-user.target.wants"
@@ -46,6 +49,14 @@ def _is_ours(script: Path) -> bool:
     return MARK in read_text(script)
 
 
+def _render(name: str, unit: str) -> str:
+    try:
+        return render_script(name, parse_unit(unit))
+    except ValueError as error:
+        logger.warning("init skips %s.service: %s", name, error)
+        return ""
+
+
 def update_scripts(root: Path) -> None:
     """Create missing scripts and links in `root`; remove the links of units no longer enabled.
 
@@ -59,7 +70,7 @@ def update_scripts(root: Path) -> None:
         script = scripts / name
         if script.exists() and not _is_ours(script):
             continue
-        if text := render_script(name, parse_unit(unit)):
+        if text := _render(name, unit):
             if not script.exists() or read_text(script) != text:
                 fresh = scripts / f".{name}.new"
                 fresh.write_text(text, encoding="utf-8", errors="surrogateescape")
