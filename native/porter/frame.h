@@ -20,9 +20,8 @@ enum {
 	FRAME_SUB_BITS = 20,	/* of a handle and an end: a ghost's descriptor */
 };
 
-/* Bits that turn a request's number into the number of a follow-up request. */
+/* The bit that turns a request's number into the number of a follow-up request. */
 #define FRAME_WATCH ((uint64_t)1 << 59)
-#define FRAME_AGAIN ((uint64_t)1 << 58)
 
 enum frame_type {
 	/* A call on an object: from the node that asks to the node that has the object. */

@@ -149,7 +149,7 @@ static size_t put_caller(const struct seccomp_notif *call, unsigned char *place,
 		char *next;
 		const gid_t group = (gid_t)strtoul(at, &next, 10);
 
-		if (next == at || memchr(at, '\n', (size_t)(next - at)))
+		if (next == at || !*next /* the status is cut off here */ || memchr(at, '\n', (size_t)(next - at)))
 			break;
 		memcpy(place + sizeof(caller) + caller.groups++ * sizeof(group), &group, sizeof(group));
 		at = next;
@@ -352,7 +352,7 @@ static int64_t ask_there(const struct seccomp_notif *call, const struct wish *wi
 	memcpy(request->packet + sizeof(*call), &wish->to, sizeof(wish->to));
 	request->at = sizeof(*call) + sizeof(wish->to);
 	data = request->packet + request->at;
-	before = put_caller(call, data, MOST_GIVEN - MOST_TEXT);
+	before = put_caller(call, data, MOST_GIVEN - MOST_TEXT - sizeof(long)); /* a message begins with its type */
 	if (before)
 		length = copy(call, wish->from, data + before, NULL, wish->length);
 	/* The IDs are valid if the caller still waits; a copy of some bytes has checked that. */
