@@ -26,8 +26,9 @@ from ssi.common.frames import Reply
 
 __all__ = [
     "CannotMove", "DaemonRestarted", "Denied", "Events", "Membership", "Node", "NotOnCluster",
-    "SsiError", "Transition", "UsageError", "cluster_name", "membership", "migrate", "node_info",
-    "node_number", "nodes", "set_state", "wait_for_transition",
+    "SsiError", "Transition", "UsageError", "cluster_name", "membership", "migrate",
+    "migrate_group", "migrate_session", "node_info", "node_number", "nodes", "set_state",
+    "wait_for_transition",
 ]  # fmt: skip
 
 FOLDER = Path(frames.FOLDER)

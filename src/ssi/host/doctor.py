@@ -34,7 +34,7 @@ KEEP_MIB = 1536
 MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
 
 SOCKET_PATH_BYTES = 107
-LONGEST_SOCKET = "10001/uml/n127-4194304-9999.notify"
+LONGEST_SOCKET = "10001-01234567/uml/n127-4194304-9999.notify"
 
 PROCESSES_EACH = 64
 FILES = 1024
