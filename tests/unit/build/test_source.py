@@ -42,7 +42,7 @@ def test_too_old(names: list[str]) -> None:
 def test_our_files_are_whole() -> None:
     assert Series.from_toml(source.SERIES.read_text()).tested
     listed = source.read_patches()
-    assert sorted(listed) == sorted(source.PATCHES.glob("*.patch"))
+    assert sorted(listed) == sorted(source.PATCHES.rglob("*.patch"))
     for patch in listed:
         reason = patch.read_text().partition("\n---\n")[0]
         assert len(reason.splitlines()) > 3, f"{patch.name} does not say why"

@@ -85,10 +85,9 @@ def source_inputs(source: Path | None) -> dict[str, str]:
     return {**inputs, "source": digest_file(source)}
 
 
-def _fetch_package(work: Path, report: Report) -> Path:
+def fetch_tarball(series: Series, work: Path, report: Report) -> Path:
     """Return the tarball in Debian's package of the chosen series."""
     require_tools("dpkg-deb", "xz", "tar")
-    series = Series.from_toml(read_text(SERIES))
     apt = Apt(work / "apt", find_mirror())
     report.step("look for kernel sources")
     apt.update(series.suites, report)
@@ -131,7 +130,7 @@ def _apply_patches(tree: Path) -> None:
                          "--batch", "-i", patch], cwd=tree))  # fmt: skip
         except BuildError as error:
             raise BuildError(
-                f"image/kernel/patches/{patch.name} does not apply to this kernel:\n{error}",
+                f"{patch.relative_to(TOP)} does not apply to this kernel:\n{error}",
                 hint="use a series of image/kernel/series.toml, or refresh the patch",
             ) from error
 
@@ -145,7 +144,7 @@ def read_kernel_version(tree: Path) -> str:
 
 def prepare_tree(work: Path, source: Path | None, report: Report) -> Path:
     """Return a patched tree in `work`, with the objects of an earlier build of the same tree."""
-    origin = source or _fetch_package(work, report)
+    origin = source or fetch_tarball(Series.from_toml(read_text(SERIES)), work, report)
     inputs = source_inputs(source) | {"origin": os.fspath(origin)}
     key = digest_text("\n".join(f"{name}={inputs[name]}" for name in sorted(inputs)))
     tree, mark = work / "tree", work / "tree.key"

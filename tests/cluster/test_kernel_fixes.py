@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The test case of each mail in image/kernel/patches/upstream."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from ssi.host import native
+from ssi.host.build import cpio
+from ssi.host.build.source import PATCHES
+from support.clusters import Cluster, Images, Ssi, started
+
+CASES = PATCHES / "upstream"
+ALONE = (
+    "uml-read-last-page", "uml-thread-area-eio", "uml-relay-breakpoint", "uml-alternate-stack",
+    "uml-line-throttle", "fifo-nowait",
+)  # fmt: skip
+ON_GFS2 = ("gfs2-read-folder", "gfs2-flock-signals", "dlm-plock-restart", "dlm-plock-first")
+
+
+def compile_case(name: str, folder: Path) -> bytes:
+    native.compile_program(CASES / f"{name}.c", folder / name, ["-static"])
+    return (folder / name).read_bytes()
+
+
+def install_case(cluster: Cluster, name: str, folder: Path) -> str:
+    program = compile_case(name, folder)
+    cluster.run(1, "sh", "-c", 'cat >"$0" && chmod 755 "$0"', name, given=program)
+    return f"./{name}"
+
+
+@contextlib.contextmanager
+def booted(kernel: Path, init: bytes, folder: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a kernel with one program; the console is on the standard streams."""
+    with (folder / "initrd").open("wb") as file:
+        cpio.write_archive([cpio.make_file("init", lambda: init, executable=True)], file)
+    words = ["initrd=initrd", f"uml_dir={folder}", "con=null", "con0=fd:0,fd:1", "seccomp=on"]
+    with subprocess.Popen(
+        [kernel, *words, "quiet"], cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        bufsize=0, start_new_session=True,
+    ) as process:  # fmt: skip
+        try:
+            yield process
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)
+
+
+@pytest.fixture(scope="module")
+def duo(ssi: Ssi) -> Iterator[Cluster]:
+    with started(ssi, 2) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("name", ALONE)
+def test_case_of_one_kernel(images: Images, name: str, tmp_path: Path) -> None:
+    said = []
+    with booted(images.kernel, compile_case(name, tmp_path), tmp_path) as kernel:
+        assert kernel.stdin
+        assert kernel.stdout
+        for line in kernel.stdout:
+            said.append(line.decode().strip())
+            if said[-1] == "ok" or said[-1].startswith("init: "):
+                break
+            with contextlib.suppress(BrokenPipeError):
+                for _ in range(8000 if said[-1] == "more" else 0):
+                    kernel.stdin.write(bytes(range(251)))
+    assert said[-1] == "ok"
+
+
+@pytest.mark.parametrize("name", ON_GFS2)
+def test_case_on_gfs2(duo: Cluster, name: str, tmp_path: Path) -> None:
+    assert duo.run(1, install_case(duo, name, tmp_path)) == "ok\n"
+
+
+def test_two_nodes_append(duo: Cluster, tmp_path: Path) -> None:
+    program = install_case(duo, "gfs2-append-at-end", tmp_path)
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(duo.run, (1, 2), [program] * 2, "ab")) == ["ok\n"] * 2
+
+
+@pytest.mark.slow
+def test_requests_for_a_removed_node(duo: Cluster) -> None:
+    script = (CASES / "dlm-lost-with-node.sh").read_text()
+    words = ["ssi", "exec", "-c", str(duo.number), "--ramdisk", "1", "--", "sh", "-ec", script]
+    case = duo.ssi.person.start(
+        [*words, "sh", "2", "/sysroot/srv"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    assert case.stdout
+    assert case.stdout.readline() == b"power off node 2\n"
+    duo.crash(2)
+    assert case.communicate(b"\n", timeout=40)[0] == b"ok\n"
