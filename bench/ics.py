@@ -28,14 +28,14 @@ sys.path.insert(0, "/usr/lib/ssi")
 from ssi.common.addresses import node_address
 from ssi.common.wire import put_bytes
 from ssi.node.ics.ics import Ics
-from ssi.node.ics.places import Places
+from ssi.node.ics.endpoints import Endpoints
 from ssi.node.state.view import Node, NodeState, View
 
 PORT, ECHO = 340, 341
 VIEW = View(nodes={n: Node(NodeState.UP, "bench", 0.0) for n in (1, 2)})
 
 def begin(node):
-    ics = Ics(node, "bench", "bench", places=Places(port=PORT))
+    ics = Ics(node, "bench", "bench", endpoints=Endpoints(port=PORT))
     ics.set_members(VIEW)
     ics.hear_key({"key": put_bytes(b"b" * 32)})
     return ics

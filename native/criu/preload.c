@@ -62,7 +62,7 @@
 /* Beside the images: when their clocks were right (src/ssi/node/migration/rewrite.py). */
 #define CLOCKS "/run/ssi/proc/self/fd/3/clocks"
 
-/* The part of a terminal's number that is its node's (src/ssi/node/devfs/places.py). */
+/* The part of a terminal's number that is its node's (src/ssi/node/devfs/inodes.py). */
 enum { TERMINAL_MASK = (1 << 12) - 1 };
 enum { LONGEST = 4200, DECIMALS = 16, DECIMAL = 10, HIGH = 100 };
 /* For how long a process that fails may take to be a ghost. */

@@ -12,7 +12,7 @@
 
 enum {
 	FRAME_VERSION = 2,
-	FRAME_PORT = 330,	/* where porters listen: below 512, as ssid's (ssi.node.ics.places) */
+	FRAME_PORT = 330,	/* where porters listen: below 512, as ssid's (ssi.node.ics.endpoints) */
 	FRAME_MOST_IO = 256 * 1024,	/* bytes read or written at once */
 	FRAME_MOST_DATA = FRAME_MOST_IO + 4096,	/* including the kernel's headers */
 	FRAME_MOST_TOLD = 128 * 1024,	/* the limit for a packet to or from ssid */

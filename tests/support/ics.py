@@ -12,8 +12,8 @@ import sys
 from collections.abc import AsyncIterator
 
 from ssi.common.wire import MAX_LINE, Message, put_bytes
+from ssi.node.ics.endpoints import Endpoints
 from ssi.node.ics.ics import Ics
-from ssi.node.ics.places import Places
 from ssi.node.ics.secure import KEY_BYTES, Security, make_security
 from ssi.node.state.view import Node, NodeState, View
 
@@ -57,7 +57,7 @@ security = make_security if sys.version_info >= (3, 13) else no_security
 class Several:
     """Several daemons' parts in one process."""
 
-    places: Places
+    endpoints: Endpoints
     ics: dict[int, Ics]
     tasks: dict[int, asyncio.Task[None]]
 
@@ -75,7 +75,7 @@ class Several:
 
     async def start(self, node: int) -> None:
         """Start the daemon of `node`; all daemons know each other."""
-        ics = Ics(node, CLUSTER, boot(node), places=self.places, secure=security)
+        ics = Ics(node, CLUSTER, boot(node), endpoints=self.endpoints, secure=security)
         self.ics[node] = ics
         ics.hear_key({"key": put_bytes(KEY)})
         self.tasks[node] = asyncio.create_task(ics.run())
@@ -91,7 +91,7 @@ class Several:
 @contextlib.asynccontextmanager
 async def running(count: int) -> AsyncIterator[Several]:
     """Run nodes 1 to `count`."""
-    several = Several(Places(address, free_port(), UNRESERVED), {}, {})
+    several = Several(Endpoints(address, free_port(), UNRESERVED), {}, {})
     try:
         for node in range(1, count + 1):
             await several.start(node)
@@ -142,9 +142,9 @@ class Stranger:
 @contextlib.asynccontextmanager
 async def stranger(several: Several, to: int, *, at: int) -> AsyncIterator[Stranger]:
     """Connect to node `to` from the address of node `at`."""
-    own = several.places.bind_own(at)
+    own = several.endpoints.bind_own(at)
     own.setblocking(False)
-    await asyncio.get_running_loop().sock_connect(own, (address(to), several.places.port))
+    await asyncio.get_running_loop().sock_connect(own, (address(to), several.endpoints.port))
     context = security(KEY, f"node{at}").open
     reader, writer = await asyncio.open_connection(
         sock=own, limit=MAX_LINE, ssl=context, server_hostname="" if context else None

@@ -21,7 +21,7 @@ FAILS_WITHIN_S = 0.3
 """An xterm that finds no display has ended by then."""
 
 
-def _obstacle(kind: str) -> str | None:
+def _why_unavailable(kind: str) -> str | None:
     """Return why windows of `kind` are not possible here, None when they are."""
     variable = {"xterm": "DISPLAY", "tmux": "TMUX"}[kind]
     if not os.environ.get(variable):
@@ -33,13 +33,13 @@ def _obstacle(kind: str) -> str | None:
 
 def _choose(choice: str) -> str | None:
     if choice == "auto":
-        return next((kind for kind in ("xterm", "tmux") if not _obstacle(kind)), None)
+        return next((kind for kind in ("xterm", "tmux") if not _why_unavailable(kind)), None)
     return None if choice == "none" else choice
 
 
 def check(choice: str) -> None:
     """Raise UsageError when windows of a kind were asked for that are not possible."""
-    if choice in {"xterm", "tmux"} and (obstacle := _obstacle(choice)):
+    if choice in {"xterm", "tmux"} and (obstacle := _why_unavailable(choice)):
         raise UsageError(
             f"--console {choice}: {obstacle}",
             hint="omit the option, and attach with `ssi console NODE`",

@@ -14,7 +14,7 @@ from ssi.common.wire import Message, get_int
 from ssi.node import dlm, kernellog, root
 from ssi.node.cluster import Cluster
 from ssi.node.hostline import HostLine
-from ssi.node.ipc.places import claim_range as claim_identifiers
+from ssi.node.ipc.homes import claim_range as claim_identifiers
 from ssi.node.launcher import check_program
 from ssi.node.members import Members
 from ssi.node.pids import claim_range, keep_range

@@ -13,7 +13,7 @@ from ssi.common.errors import TimedOut
 from ssi.common.wire import Message, get_int
 from ssi.node.corosync import Corosync
 from ssi.node.hostline import HostLine
-from ssi.node.quorum import CorosyncError, Quorum, RingView, Votes
+from ssi.node.quorum import CorosyncError, Quorum, Ring, Votes
 
 logger = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ class Members:
         self._votes: Votes | None = None
         self._expected: int | None = None
         self._claims = False
-        self.view: RingView | None = None
+        self.view: Ring | None = None
         self.votes = False
         """This node has a vote: it has mounted the root, or is the first to."""
         self.founds = False
@@ -97,7 +97,7 @@ class Members:
             asyncio.get_running_loop().remove_reader(quorum.fileno())
             self.on_gone()
 
-    def _see(self, view: RingView) -> None:
+    def _see(self, view: Ring) -> None:
         self.view = view
         self._host.say("view", ring=view.ring, quorate=view.quorate, members=list(view.members))
         self._apply()

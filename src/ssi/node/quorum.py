@@ -78,7 +78,7 @@ class Connection:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class RingView:
+class Ring:
     """The members corosync sees: not yet a view of the cluster, which wants confirmed deaths."""
 
     ring: int
@@ -89,7 +89,7 @@ class RingView:
 class Quorum(Connection):
     """A connection to corosync that calls `on_view` at each change of the membership."""
 
-    def __init__(self, on_view: Callable[[RingView], None]) -> None:
+    def __init__(self, on_view: Callable[[Ring], None]) -> None:
         """Connect, or raise CorosyncError: while corosync starts, try again."""
         self._on_view = on_view
         # Kept, or the C library would call freed memory.
@@ -99,7 +99,7 @@ class Quorum(Connection):
 
     def _note(self, _handle: int, quorate: int, ring: int, count: int, members: object) -> None:
         numbers = tuple(sorted(members[i] for i in range(count)))  # type: ignore[index]
-        self._on_view(RingView(ring=ring, quorate=bool(quorate), members=numbers))
+        self._on_view(Ring(ring=ring, quorate=bool(quorate), members=numbers))
 
     def track(self) -> None:
         """Subscribe to the present ring and every later ring."""

@@ -11,9 +11,9 @@ import pytest
 
 from ssi.common.errors import SsiError
 from ssi.host.cluster.launch import GFS2_MAGIC, GFS2_SUPERBLOCK, StartRequest, start_cluster
-from ssi.host.cluster.orphans import find_orphans
 from ssi.host.cluster.rundir import make_runtime
 from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.strays import find_strays
 from ssi.host.disk import lock_disk
 
 PLACE = ClusterPlace(10001)
@@ -64,4 +64,4 @@ def test_a_root_that_somebody_has_locked_is_refused(request_: StartRequest) -> N
     with os.fdopen(lock), pytest.raises(SsiError, match="in use by a process"):
         start(request_)
     assert PLACE.root.exists()
-    assert find_orphans(PLACE) == set()
+    assert find_strays(PLACE) == set()

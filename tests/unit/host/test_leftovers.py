@@ -18,9 +18,9 @@ import pytest
 from ssi.common.errors import SsiError
 from ssi.host.cluster.launch import locked
 from ssi.host.cluster.leftovers import forget_kept, remove_leftovers
-from ssi.host.cluster.orphans import find_orphans
 from ssi.host.cluster.rundir import make_runtime
 from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.strays import find_strays
 
 PLACE = ClusterPlace(10001)
 SLEEP = "import time; time.sleep(600)"
@@ -134,7 +134,7 @@ def test_a_kernel_that_has_the_root_open_is_found_without_any_run_time_file() ->
 def test_a_process_that_leads_no_session_lives() -> None:
     with process(uml_word(PLACE), session=False) as pid:
         make(PLACE, groups=f"{pid}\n1\n0\n-1\n")
-        assert find_orphans(PLACE) == set()
+        assert find_strays(PLACE) == set()
         remove()
         assert is_alive(pid)
 

@@ -14,15 +14,15 @@ import pytest
 from ssi.common.errors import ProtocolError
 from ssi.host.paths import NATIVE
 from ssi.node.devfs import streams
-from ssi.node.devfs.own import list_folder, look_at
-from ssi.node.devfs.places import (
+from ssi.node.devfs.inodes import (
     HOME,
+    Inodes,
     Look,
-    Places,
     check_path,
     encode_device,
     terminal_node,
 )  # fmt: skip
+from ssi.node.devfs.own import list_folder, look_at
 from ssi.node.process.caller import MAX_PACKED, Caller
 from ssi.node.process.standins import home_folder
 
@@ -39,14 +39,14 @@ def test_no_paths(path: str) -> None:
 
 
 def test_numbers_stay_what_they_are(tmp_path: Path) -> None:
-    places = Places(tmp_path / "names")
-    found = {places.number_of(node, path) for node in (1, 2) for path in ("", "null", "pts/ü\n")}
+    inodes = Inodes(tmp_path / "names")
+    found = {inodes.number_of(node, path) for node in (1, 2) for path in ("", "null", "pts/ü\n")}
     assert len(found) == 6
     assert 1 not in found
-    again = Places(tmp_path / "names")
+    again = Inodes(tmp_path / "names")
     for number in found:
         assert again.number_of(*again.find(number)) == number
-        assert again.find(number) == places.find(number)
+        assert again.find(number) == inodes.find(number)
     with pytest.raises(FileNotFoundError):
         again.find(1)
     with pytest.raises(FileNotFoundError):

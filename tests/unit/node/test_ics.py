@@ -366,8 +366,8 @@ def test_one_address_has_few_connections_without_hello(caplog: pytest.LogCapture
 def test_a_port_that_anybody_may_take_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     async def run() -> None:
         async with running(2) as several:
-            object.__setattr__(several.places, "sources", range(1, 2))
-            reader, writer = await asyncio.open_connection("127.0.50.1", several.places.port)
+            object.__setattr__(several.endpoints, "sources", range(1, 2))
+            reader, writer = await asyncio.open_connection("127.0.50.1", several.endpoints.port)
             with contextlib.suppress(ConnectionError):
                 assert await reader.read() == b""
             writer.close()
@@ -499,7 +499,7 @@ class Impostor:
                     await reader.readline()
             writer.close()
 
-        listener = self._several.places.listen(self._node)
+        listener = self._several.endpoints.listen(self._node)
         secure = self._several.ics[self._node]._secure(b"k" * 32, "impostor")
         self._server = await asyncio.start_server(come, sock=listener, ssl=secure.come)
 

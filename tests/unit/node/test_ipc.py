@@ -15,7 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message
 from ssi.node.ipc.device import Segment
-from ssi.node.ipc.places import Places, key_name, range_of
+from ssi.node.ipc.homes import IpcHomes, key_name, range_of
 from ssi.node.ipc.ways import Ways
 from ssi.node.ipc.wishes import ANY, Kind, end_of
 from ssi.node.porter.frames import Kind as FrameKind
@@ -68,7 +68,7 @@ def both() -> tuple[Objects, View]:
 def find(ipc: Objects, identifier: int) -> Home | None:
     """Return where a queue is."""
     cluster: Any = SimpleNamespace(known=dataclasses.replace(State(), objects=ipc))
-    return Places(cluster).home_of(Kind.QUEUE, identifier)
+    return IpcHomes(cluster).home_of(Kind.QUEUE, identifier)
 
 
 def test_identifiers_say_where_objects_are(both: tuple[Objects, View]) -> None:

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import put_bytes
-from ssi.node.ics.places import Places
+from ssi.node.ics.endpoints import Endpoints
 from ssi.node.migration import landing, pages, transfer
 from ssi.node.migration.images import Image
 from ssi.node.migration.landing import Landing
@@ -219,7 +219,7 @@ def test_what_are_no_images_is_refused(
 # -- the connection ------------------------------------------------------------------------------
 
 
-PLACES = Places(address, 0, UNRESERVED)
+PLACES = Endpoints(address, 0, UNRESERVED)
 
 
 def play(coroutine: Coroutine[Any, Any, None]) -> None:

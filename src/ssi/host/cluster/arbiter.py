@@ -30,7 +30,7 @@ class Verdict(enum.Enum):
 
 @dataclasses.dataclass(slots=True)
 class _Node:
-    view: frozenset[int] = frozenset()
+    ring: frozenset[int] = frozenset()
     admitted: bool = False
     votes: bool = False
     condemned: bool = False
@@ -59,7 +59,7 @@ class Arbiter:
     def saw(self, node: int, members: frozenset[int]) -> None:
         """`node` says that its ring has these members."""
         if node in self._nodes:
-            self._nodes[node].view = members
+            self._nodes[node].ring = members
 
     def mounted(self, node: int) -> None:
         """`node` has mounted the root and taken its vote."""
@@ -72,7 +72,7 @@ class Arbiter:
         The node must not restart while such voters exist: they would mistake the new boot for the
         old boot, which they are about to have fenced.
         """
-        return frozenset(n for n in self.voters - {dead} if dead in self._nodes[n].view)
+        return frozenset(n for n in self.voters - {dead} if dead in self._nodes[n].ring)
 
     def standing_orders(self, node: int) -> list[Order]:
         """Return the orders that `node` has received so far, for a restarted ssid."""
@@ -100,21 +100,21 @@ class Arbiter:
         if not self.voters:
             due += self._found()
         for node, known in sorted(self._nodes.items()):
-            if not known.admitted and known.view & self.voters and self._is_seen(node):
+            if not known.admitted and known.ring & self.voters and self._is_seen(node):
                 known.admitted = True
                 due.append((node, Order.ADMIT))
         return due
 
     def _is_seen(self, node: int) -> bool:
-        # A view is old when the ring has broken since: the voter must see the joiner, too.
-        return any(node in self._nodes[voter].view for voter in self.voters)
+        # A ring is old when the ring has broken since: the voter must see the joiner, too.
+        return any(node in self._nodes[voter].ring for voter in self.voters)
 
     def _found(self) -> list[tuple[int, Order]]:
         # A node admitted before its founder died may be about to mount, and comes first. Then the
         # lowest node: the founder becomes the init node, and users expect node 1.
         candidates = sorted((not known.admitted, node) for node, known in self._nodes.items())
         node = candidates[0][1] if candidates else 0
-        if not candidates or not self._nodes[node].view:
+        if not candidates or not self._nodes[node].ring:
             return []
         known = self._nodes[node]
         due = [(node, Order.VOTE)]
@@ -139,7 +139,7 @@ class Arbiter:
             return Verdict.DEAD
         if self._nodes[victim].condemned:
             return Verdict.KILL
-        if victim in self._nodes[requester].view and not final:
+        if victim in self._nodes[requester].ring and not final:
             return Verdict.WAIT  # the request has overtaken the requester's report of its ring
         verdict = self._judge_split(requester, victim, final=final)
         if verdict is not Verdict.WAIT:
@@ -151,14 +151,14 @@ class Arbiter:
         standing = frozenset(n for n in self.voters if not self._nodes[n].condemned)
         if victim not in standing:
             return Verdict.KILL  # the victim has no vote, and nothing that could be lost
-        ours = (self._nodes[requester].view - {victim}) & standing
+        ours = (self._nodes[requester].ring - {victim}) & standing
         # A hung node's ring may predate the requester's join: nodes that see the requester do not
         # count for the hung node's side.
-        certain = {node for node in ours if requester in self._nodes[node].view}
+        certain = {node for node in ours if requester in self._nodes[node].ring}
         sides = [
-            (self._nodes[other].view & standing) - certain
+            (self._nodes[other].ring & standing) - certain
             for other in standing - ours
-            if self._nodes[other].view and requester not in self._nodes[other].view
+            if self._nodes[other].ring and requester not in self._nodes[other].ring
         ]
         if any(_beats(side, ours) for side in sides):
             return Verdict.LOSE

@@ -20,8 +20,8 @@ from ssi.common.line import Line
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
 from ssi.host.cluster.losses import Loss
-from ssi.host.cluster.relays import Commands, run_console
 from ssi.host.cluster.room import explain_room
+from ssi.host.cluster.sessions import Commands, run_console
 from ssi.host.cluster.supervisor import LEAVE_S, Supervisor
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import Published

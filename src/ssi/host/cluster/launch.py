@@ -21,10 +21,10 @@ from ssi.host.build.installer import Installation, install
 from ssi.host.cluster.client import Hear, ask
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.member import read_tail
-from ssi.host.cluster.orphans import end_orphans
 from ssi.host.cluster.rundir import make_runtime, remove_runtime
 from ssi.host.cluster.spec import FIRST_ID, LAST_ID, ClusterPlace, ClusterSpec
 from ssi.host.cluster.stopping import END_S, listens, wait_unlocked
+from ssi.host.cluster.strays import end_strays
 from ssi.host.disk import copy_disk, explain_full_disk, lock_disk
 from ssi.host.paths import TOP, failed_boot_dir
 
@@ -270,7 +270,7 @@ def start_cluster(
                 hint=f"ssi stop {place.id}",
             )
         # The kernels of leftover nodes would write to the same root.
-        ended = len(list(end_orphans(place)))
+        ended = len(list(end_strays(place)))
         source, software = _prepare_root(place, request, explicit=explicit_root)
         root = held.enter_context(_claimed_root(place))
         renewed = _renew_software(place, request, software)

@@ -18,16 +18,16 @@ from collections.abc import Iterable, Iterator
 from ssi.common.errors import SsiError
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.launch import locked
-from ssi.host.cluster.orphans import (
+from ssi.host.cluster.rundir import remove_runtime
+from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+from ssi.host.cluster.stopping import holds_lock, is_alive, wait_unlocked
+from ssi.host.cluster.strays import (
     ENDS_WITHIN_S,
-    end_orphans,
+    end_strays,
     has_open,
     list_processes,
     read_argument_text,
 )
-from ssi.host.cluster.rundir import remove_runtime
-from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
-from ssi.host.cluster.stopping import holds_lock, is_alive, wait_unlocked
 
 ANSWERS_WITHIN_S = 5.0
 
@@ -80,7 +80,7 @@ def _claimed(place: ClusterPlace) -> Iterator[None]:
 
 
 def _remove_runtime(place: ClusterPlace) -> Iterator[Removed]:
-    for group in end_orphans(place):
+    for group in end_strays(place):
         yield Removed(place.id, f"process group {group} of a node")
     folder = place.runtime
     if folder.exists():

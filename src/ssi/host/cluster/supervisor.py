@@ -86,7 +86,7 @@ class Supervisor:
         """The message that announced the last death of each node."""
         self._reports: list[Report] = []
         self._hear: dict[str, Callable[[Member, Message], None]] = {
-            "hello": self._hear_hello, "phase": self._hear_phase, "view": self._hear_view,
+            "hello": self._hear_hello, "phase": self._hear_phase, "view": self._hear_ring,
             "member": self._hear_member, "going": self._hear_going,
             "trouble": self._hear_trouble, "dying": self._hear_dying,
             "no-journal": self._hear_no_journal, "journals": self._hear_journals,
@@ -433,7 +433,7 @@ class Supervisor:
             report(member.number, phase)
         self.changes.tell()
 
-    def _hear_view(self, member: Member, message: Message) -> None:
+    def _hear_ring(self, member: Member, message: Message) -> None:
         members = get_ints(message, "members", 1, MAX_NODE)
         member.ring = tuple(sorted(members))
         member.quorate = get_flag(message, "quorate")

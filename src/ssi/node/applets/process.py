@@ -48,7 +48,7 @@ class ProcessApplets:
         everything = request.argv[1:] == ("--all",)
 
         def is_hidden(pid: int) -> bool:
-            return pid == request.pid or self._places.is_placeholder(pid)
+            return pid == request.pid or self._places.only_holds_pid(pid)
 
         for row in list_rows(is_hidden, everything=everything):
             if everything or (row.pid != self._launcher.pid and row.ppid != os.getpid()):

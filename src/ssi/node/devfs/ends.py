@@ -10,7 +10,7 @@ import os
 
 from ssi.node.asking import Asking
 from ssi.node.devfs import streams
-from ssi.node.devfs.places import Places
+from ssi.node.devfs.inodes import Inodes
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.kept import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
@@ -30,9 +30,9 @@ class End(FarEnd):
 class Ends(FarEnds[End]):
     """The foreign devices that this node has open."""
 
-    def __init__(self, places: Places, porter: Porter, asking: Asking) -> None:
+    def __init__(self, inodes: Inodes, porter: Porter, asking: Asking) -> None:
         super().__init__(Kind.DEVICE, End, porter, asking)
-        self._places = places
+        self._inodes = inodes
 
     async def open(self, wanted: Wanted, place: int, flags: int) -> tuple[int, bool]:
         """Return a handle, and whether the device has no offsets; raises OSError."""
@@ -47,7 +47,7 @@ class Ends(FarEnds[End]):
             node, stream = streams.find_stream(place)
             wish = dataclasses.replace(wish, result=stream)
         else:
-            node, path = self._places.find(place)
+            node, path = self._inodes.find(place)
             caller = await asyncio.to_thread(read_caller, wanted.thread)
             data = caller.pack() + path.encode(errors="surrogateescape")
             wish = dataclasses.replace(wish, value=flags & FLAGS, data=data)

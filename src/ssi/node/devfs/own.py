@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.wire import Message
-from ssi.node.devfs.places import Look, check_path
+from ssi.node.devfs.inodes import Look, check_path
 from ssi.node.ics.answering import Call
 
 QUESTION = "device-look"

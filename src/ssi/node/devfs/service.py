@@ -9,8 +9,8 @@ from pathlib import Path
 from ssi.node.asking import Asking
 from ssi.node.devfs import own
 from ssi.node.devfs.ends import Ends
+from ssi.node.devfs.inodes import Inodes
 from ssi.node.devfs.own import Own
-from ssi.node.devfs.places import Places
 from ssi.node.devfs.tree import Tree
 from ssi.node.ics.ics import Ics
 from ssi.node.launcher import Launcher
@@ -26,10 +26,10 @@ class Devices:
     ) -> None:
         """`shown` is set when there is a /devfs."""
         self._launcher = launcher
-        places = Places()
-        self._tree = Tree(places, asking, ics, self._find_root)
+        inodes = Inodes()
+        self._tree = Tree(inodes, asking, ics, self._find_root)
         self._shown = shown
-        device.serve_foreign(Ends(places, device.porter, asking))
+        device.serve_foreign(Ends(inodes, device.porter, asking))
         ics.serve(own.QUESTION, Own(self._find_root).answer)
 
     def _find_root(self) -> Path:

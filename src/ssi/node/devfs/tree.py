@@ -23,15 +23,15 @@ from ssi.common import wire
 from ssi.common.errors import SsiError, TimedOut
 from ssi.node.asking import Asking
 from ssi.node.devfs import streams
-from ssi.node.devfs.own import QUESTION
-from ssi.node.devfs.places import (
+from ssi.node.devfs.inodes import (
     HOME,
     TERMINALS,
+    Inodes,
     Look,
-    Places,
     encode_device,
     terminal_node,
 )  # fmt: skip
+from ssi.node.devfs.own import QUESTION
 from ssi.node.ics.ics import Ics
 from ssi.node.proc import fuse
 from ssi.node.proc.channel import answer_by
@@ -65,11 +65,11 @@ class Tree:
     """Answers the kernel's requests."""
 
     def __init__(
-        self, places: Places, asking: Asking, ics: Ics, find_root: Callable[[], Path]
+        self, inodes: Inodes, asking: Asking, ics: Ics, find_root: Callable[[], Path]
     ) -> None:
         """`find_root` returns this node's /dev."""
         self._find_root = find_root
-        self._places = places
+        self._inodes = inodes
         self._asking = asking
         self._ics = ics
         self._listed: dict[int, tuple[float, list[Look]]] = {}
@@ -102,7 +102,7 @@ class Tree:
         return Look.load(wire.get_object(answer, "look")), found
 
     def _entry(self, node: int, path: str, look: Look) -> Entry:
-        number = self._places.number_of(node, path)
+        number = self._inodes.number_of(node, path)
         device = stat.S_ISCHR(look.mode) or stat.S_ISBLK(look.mode)
         attributes = Attributes(
             number, look.mode, look.size, look.uid, look.gid, look.mtime_ns,
@@ -112,7 +112,7 @@ class Tree:
 
     def _node_entry(self, node: int) -> Entry:
         here = node == self._asking.node
-        number = self._places.number_of(node, "")
+        number = self._inodes.number_of(node, "")
         attributes = Attributes(number, FOLDER, flags=fuse.ELSEWHERE if here else 0, links=2)
         return Entry(attributes, SHORT_S, SHORT_S)
 
@@ -127,7 +127,7 @@ class Tree:
             if not match or int(match[1]) not in self._asking.alive:
                 raise FileNotFoundError(errno.ENOENT, name)
             return self._node_entry(int(match[1])).pack()
-        node, above = self._places.find(request.node)
+        node, above = self._inodes.find(request.node)
         path = f"{above}/{name}".lstrip("/")
         if node < 0:
             return (await self._look_at_home(-node, path)).pack()
@@ -140,7 +140,7 @@ class Tree:
             return fuse.pack_attributes(Attributes(fuse.ROOT, FOLDER, links=links), SHORT_S)
         if streams.is_stream(request.node):
             raise OSError(errno.ESTALE, "a stream has only the attributes in its name")
-        node, path = self._places.find(request.node)
+        node, path = self._inodes.find(request.node)
         if node < 0:
             entry = await self._look_at_home(-node, path)
             return fuse.pack_attributes(entry.attributes, SHORT_S)
@@ -150,7 +150,7 @@ class Tree:
         return fuse.pack_attributes(self._entry(node, path, look).attributes, SHORT_S)
 
     async def _read_link(self, request: Request) -> bytes:
-        look, _ = await self._ask(*self._places.find(request.node))
+        look, _ = await self._ask(*self._inodes.find(request.node))
         if not look.target:
             raise OSError(errno.EINVAL, "no link")
         return look.target.encode(errors="surrogateescape")
@@ -169,12 +169,12 @@ class Tree:
         if not stat.S_ISDIR(look.mode):
             return self._entry(home, path, look)
         # A folder has only one name, so its number differs from the number under /devfs/nodeN.
-        number = self._places.number_of(-home, path)
+        number = self._inodes.number_of(-home, path)
         attributes = Attributes(number, look.mode, 0, look.uid, look.gid, look.mtime_ns, links=2)
         return Entry(attributes, SHORT_S, SHORT_S)
 
     def _own_entry(self, home: int, path: str, status: os.stat_result) -> Entry:
-        number = self._places.number_of(-home, path)
+        number = self._inodes.number_of(-home, path)
         flags = fuse.COVERED | (fuse.TERMINAL if path == TTY else 0)
         attributes = Attributes(
             number, status.st_mode, status.st_size, status.st_uid, status.st_gid, flags=flags,
@@ -232,7 +232,7 @@ class Tree:
             nodes = sorted(self._asking.alive)
             parts = [(f"node{node}", self._node_entry(node)) for node in nodes]
             return fuse.pack_listing(parts, request)
-        node, above = self._places.find(request.node)
+        node, above = self._inodes.find(request.node)
         if node < 0:
             return fuse.pack_listing(await self._list_home(request, -node, above), request)
         looks = await self._read_folder(request.node, node, above, fresh=not request.reading[1])

@@ -93,10 +93,10 @@ class Ends(FarEnds[End]):
 
     def hear_changes(self, before: State, now: State) -> None:
         """Claim a dead node's FIFOs: at once if used here, else later as the lowest member."""
-        orphans = self._homes.list_orphans()
-        for name in orphans & {end.name for end in self}:
+        homeless = self._homes.list_homeless()
+        for name in homeless & {end.name for end in self}:
             self._tasks.spawn(self._claim(name))
-        if orphans and now.view.alive != before.view.alive:
+        if homeless and now.view.alive != before.view.alive:
             self._tasks.spawn(self._claim_rest())
 
     async def _claim(self, name: str) -> None:
@@ -106,7 +106,7 @@ class Ends(FarEnds[End]):
     async def _claim_rest(self) -> None:
         await asyncio.sleep(LATE_S)
         if self._homes.is_lowest():
-            for name in self._homes.list_orphans():
+            for name in self._homes.list_homeless():
                 await self._claim(name)
 
     async def _answer_ends(self, call: Call) -> Message:

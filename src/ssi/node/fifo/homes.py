@@ -59,7 +59,7 @@ class Homes(homes.Homes):
         """Return the FIFOs that are to be gathered here."""
         return {name for name, home in self._gathering.all.items() if home == self.own}
 
-    def list_orphans(self) -> set[str]:
+    def list_homeless(self) -> set[str]:
         """Return the FIFOs whose home is dead."""
         return {name for name, home in self.all.items() if not self.is_alive(home)}
 

@@ -15,9 +15,9 @@ from ssi.node.accepting import accept
 from ssi.node.complaints import Complaints
 from ssi.node.ics.answering import Answering, Handler
 from ssi.node.ics.connection import HELLO_S, Connection
+from ssi.node.ics.endpoints import Endpoints
 from ssi.node.ics.hello import Hello
 from ssi.node.ics.known import Known
-from ssi.node.ics.places import Places
 from ssi.node.ics.secure import Security
 
 logger = logging.getLogger(__name__)
@@ -36,10 +36,10 @@ MANY = 256
 class Gate:
     """Lets other nodes' daemons in and has their calls answered."""
 
-    def __init__(self, known: Known, handlers: Mapping[str, Handler], places: Places) -> None:
+    def __init__(self, known: Known, handlers: Mapping[str, Handler], endpoints: Endpoints) -> None:
         self._known = known
         self._handlers = handlers
-        self._places = places
+        self._endpoints = endpoints
         self._strangers: collections.Counter[str] = collections.Counter()
         self._guests: dict[int, Connection] = {}
         self._complaints: dict[str, Complaints] = {}
@@ -56,7 +56,7 @@ class Gate:
 
     async def run(self, security: Security) -> None:
         """Serve until cancelled."""
-        with self._places.listen(self._known.own.node) as listener:
+        with self._endpoints.listen(self._known.own.node) as listener:
             async with asyncio.TaskGroup() as group:
                 while True:
                     try:
@@ -96,7 +96,7 @@ class Gate:
             self._strangers += collections.Counter()  # forgets addresses without connections
 
     def _check_room(self, address: str, port: int) -> None:
-        if port not in self._places.sources:
+        if port not in self._endpoints.sources:
             raise ProtocolError(f"the peer comes from port {port}, which is not reserved")
         if self._strangers.total() >= STRANGERS or self._strangers[address] >= STRANGERS_EACH:
             raise ProtocolError("too many connections without a hello")
@@ -109,7 +109,7 @@ class Gate:
             connection = await Connection.accept(come, security.come)
             try:
                 hello = await connection.hear_hello()
-                if address != self._places.address(hello.node):
+                if address != self._endpoints.address(hello.node):
                     raise ProtocolError(f"the peer says that it is node{hello.node}")
                 await self._wait_known(hello)
             except ProtocolError as error:

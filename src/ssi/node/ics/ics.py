@@ -13,11 +13,11 @@ from ssi.common.errors import ProtocolError, TimedOut
 from ssi.common.wire import Message, get_bytes
 from ssi.node.ics.answering import Call, Handler
 from ssi.node.ics.asking import Asking, Stream
+from ssi.node.ics.endpoints import Endpoints
 from ssi.node.ics.gate import Gate
 from ssi.node.ics.hello import Hello
 from ssi.node.ics.known import Known
 from ssi.node.ics.own import ask_self
-from ssi.node.ics.places import Places
 from ssi.node.ics.secure import KEY_BYTES, Security, make_security
 from ssi.node.ics.way import Way
 from ssi.node.state.view import View
@@ -39,14 +39,14 @@ class Ics:
 
     def __init__(
         self, node: int, cluster: str, boot: str, *,
-        places: Places | None = None, secure: MakeSecurity = make_security,
+        endpoints: Endpoints | None = None, secure: MakeSecurity = make_security,
     ) -> None:  # fmt: skip
         self.node = node
-        self._places = places or Places()
+        self._endpoints = endpoints or Endpoints()
         self._secure = secure
         self._known = Known(Hello(cluster, node, boot))
         self._handlers: dict[str, Handler] = {"ping": answer_ping}
-        self._gate = Gate(self._known, self._handlers, self._places)
+        self._gate = Gate(self._known, self._handlers, self._endpoints)
         self._key: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         self._ready = asyncio.Event()
         self._own: Asking | None = None
@@ -83,7 +83,7 @@ class Ics:
         security = self._secure(await self._key, node_name(self.node))
         async with asyncio.TaskGroup() as group:
             self._own = ask_self(self.node, self._handlers, group)
-            self._make_way = lambda node: Way(node, self._known, self._places, security, group)
+            self._make_way = lambda node: Way(node, self._known, self._endpoints, security, group)
             self._ready.set()
             await self._gate.run(security)
 

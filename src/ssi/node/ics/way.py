@@ -10,8 +10,8 @@ from ssi.common.errors import NodeLost, ProtocolError
 from ssi.node.complaints import Complaints
 from ssi.node.ics.asking import Asking
 from ssi.node.ics.connection import Connection
+from ssi.node.ics.endpoints import Endpoints
 from ssi.node.ics.known import Known
-from ssi.node.ics.places import Places
 from ssi.node.ics.secure import Security
 
 logger = logging.getLogger(__name__)
@@ -26,11 +26,16 @@ class Way:
     """Our connection to one node, while there is one."""
 
     def __init__(
-        self, node: int, known: Known, places: Places, security: Security, group: asyncio.TaskGroup
+        self,
+        node: int,
+        known: Known,
+        endpoints: Endpoints,
+        security: Security,
+        group: asyncio.TaskGroup,
     ) -> None:
         self._node = node
         self._known = known
-        self._places = places
+        self._endpoints = endpoints
         self._security = security
         self._group = group
         self._complaints = Complaints(logger)
@@ -94,8 +99,8 @@ class Way:
             raise NodeLost(f"node{self._node} does not answer: {said}") from error
 
     async def _try(self) -> Connection:
-        own = self._places.bind_own(self._known.own.node)
-        address = (self._places.address(self._node), self._places.port)
+        own = self._endpoints.bind_own(self._known.own.node)
+        address = (self._endpoints.address(self._node), self._endpoints.port)
         connection = await Connection.open(own, address, self._security.open)
         try:
             connection.greet(self._known.own)

@@ -12,7 +12,7 @@ import asyncio
 from ssi.node.cluster import Cluster
 from ssi.node.init.jobs import PATH, Jobs
 from ssi.node.init.plan import Task
-from ssi.node.state.services import Holder, is_free
+from ssi.node.state.services import Claim, is_free
 
 ENVIRONMENT = {
     "PATH": PATH, "LANG": "C.UTF-8", "TERM": "linux", "SSI_PROC": "local",
@@ -45,16 +45,14 @@ class Rc:
     def find_held(self) -> set[str]:
         """Return the services that this node holds, including holds of an earlier ssid."""
         holders = self._cluster.state.services.holders
-        return {holder.service for holder in holders if holder == self._holder(holder.service)}
+        return {claim.service for claim in holders if claim == self._holder(claim.service)}
 
-    def _holder(self, name: str) -> Holder:
-        return Holder(name, self._cluster.node, self._cluster.boot)
+    def _holder(self, name: str) -> Claim:
+        return Claim(name, self._cluster.node, self._cluster.boot)
 
     def _propose(self, operation: str, name: str) -> None:
-        holder = self._holder(name)
-        self._cluster.propose(
-            "services", operation, service=name, node=holder.node, boot=holder.boot
-        )
+        claim = self._holder(name)
+        self._cluster.propose("services", operation, service=name, node=claim.node, boot=claim.boot)
 
     async def keep(self, key: str, task: Task) -> None:
         """Start the service of `task`, and hold it until cancelled."""

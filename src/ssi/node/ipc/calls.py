@@ -17,9 +17,9 @@ from ssi.common.errors import NodeLost
 from ssi.common.wire import Message
 from ssi.node.asking import Asking
 from ssi.node.ipc import wishes
+from ssi.node.ipc.homes import IpcHomes, key_name
 from ssi.node.ipc.indexes import Indexes
 from ssi.node.ipc.objects import Objects
-from ssi.node.ipc.places import Places, key_name
 from ssi.node.ipc.segments import Segments
 from ssi.node.ipc.wishes import CREAT, ROOT, SET, STAT, Kind
 from ssi.node.porter.porter import Porter
@@ -60,10 +60,10 @@ class Calls:
     """Judges System V IPC calls."""
 
     def __init__(
-        self, places: Places, porter: Porter, objects: Objects, segments: Segments,
+        self, homes: IpcHomes, porter: Porter, objects: Objects, segments: Segments,
         indexes: Indexes, asking: Asking, listener: Listener,
     ) -> None:  # fmt: skip
-        self._places = places
+        self._homes = homes
         self._porter = porter
         self._objects = objects
         self._segments = segments
@@ -97,12 +97,12 @@ class Calls:
 
             async def find() -> Home | None:
                 name = key_name(kind, key)
-                if name not in self._places.keys.all and not flags & CREAT:
+                if name not in self._homes.keys.all and not flags & CREAT:
                     raise FileNotFoundError(errno.ENOENT, "no object has this key")
-                return await self._places.keys.claim(name)
+                return await self._homes.keys.claim(name)
 
             async def attempt(home: Home) -> Verdict | None:
-                if home == self._places.own:
+                if home == self._homes.own:
                     return GO_ON if self._objects.let_make(kind, key, caller.pid) else None
                 return await self._get_there(home, kind, words)
 
@@ -120,11 +120,11 @@ class Calls:
                 home = await find()
             except OSError as error:
                 return Verdict(error=error.errno or errno.EIO)
-            if home and self._places.is_alive(home):
+            if home and self._homes.is_alive(home):
                 with contextlib.suppress(NodeLost):
                     if verdict := await attempt(home):
                         return verdict
-            await self._places.wait_change()
+            await self._homes.wait_change()
         return Verdict(error=RESTARTS_ALWAYS)
 
     async def _get_there(self, home: Home, kind: Kind, words: Message) -> Verdict | None:
@@ -142,7 +142,7 @@ class Calls:
 
     def _finding(self, identifier: int) -> Callable[[], Awaitable[Home | None]]:
         async def find() -> Home:
-            home = self._places.home_of(Kind.MEMORY, identifier) if identifier >= 0 else None
+            home = self._homes.home_of(Kind.MEMORY, identifier) if identifier >= 0 else None
             if home is None:
                 raise OSError(errno.EINVAL, "no such segment")
             return home
@@ -154,7 +154,7 @@ class Calls:
         identifier, caller = call.int_at(0), read_caller(call.thread)
 
         async def attempt(home: Home) -> Verdict | None:
-            if home == self._places.own:
+            if home == self._homes.own:
                 return GO_ON
             error = await self._segments.bring(home, identifier, caller)
             if error is None:
@@ -167,8 +167,8 @@ class Calls:
         """Tell whether a call concerns an unshared local segment; a removal concerns all nodes."""
         if kind is not Kind.MEMORY or command not in {SET, STAT} or identifier < 0:
             return False
-        home = self._places.home_of(kind, identifier)
-        return home == self._places.own and not self._segments.is_shared(identifier)
+        home = self._homes.home_of(kind, identifier)
+        return home == self._homes.own and not self._segments.is_shared(identifier)
 
     async def _control_memory(self, call: HeldCall, command: int, address: int) -> Verdict:
         caller, identifier = read_caller(call.thread), call.int_at(0)
@@ -221,7 +221,7 @@ class Calls:
         """Perform IPC_STAT on the object at an index, and return its identifier."""
         caller = read_caller(call.thread)
         found = await self._indexes.find(kind, caller.pid, call.int_at(0))
-        home = None if found is None else self._places.home_of(kind, found)
+        home = None if found is None else self._homes.home_of(kind, found)
         if found is None or home is None:
             return Verdict(error=errno.EINVAL)
         reader = ROOT if command == BY_INDEX_ANY[kind] else caller

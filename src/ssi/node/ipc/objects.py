@@ -16,7 +16,7 @@ from ssi.common.wire import Message
 from ssi.node.ics.answering import Call as Question
 from ssi.node.ics.ics import Ics
 from ssi.node.ipc import wishes
-from ssi.node.ipc.places import MAX_ID, Places, key_name, object_name
+from ssi.node.ipc.homes import MAX_ID, IpcHomes, key_name, object_name
 from ssi.node.ipc.segments import Segments
 from ssi.node.ipc.undoers import Undoers
 from ssi.node.ipc.wishes import CREAT, EXCL, ROOT, SET, STAT, Kind
@@ -41,10 +41,10 @@ class Objects:
     """This node's System V IPC objects."""
 
     def __init__(
-        self, places: Places, porter: Porter, segments: Segments, heirs: Heirs,
+        self, homes: IpcHomes, porter: Porter, segments: Segments, heirs: Heirs,
         undoers: Undoers, ics: Ics,
     ) -> None:  # fmt: skip
-        self._places = places
+        self._homes = homes
         self._porter = porter
         self._segments = segments
         self._heirs = heirs
@@ -60,7 +60,7 @@ class Objects:
         ics.serve("ipc-memory", self._answer_memory)
 
     def _is_here(self, question: Question) -> bool:
-        return wire.get_text(question.body, "boot") == self._places.own.boot
+        return wire.get_text(question.body, "boot") == self._homes.own.boot
 
     # -- keys ------------------------------------------------------------------------------------
 
@@ -96,7 +96,7 @@ class Objects:
         await asyncio.sleep(max(0.0, when + THROUGH_S - time.monotonic()))
         there = await self._porter.do_own(wishes.get(kind, key, 0, 0, ROOT))
         if there.result == -errno.ENOENT:
-            await self._places.keys.release(key_name(kind, key))
+            await self._homes.keys.release(key_name(kind, key))
 
     async def _answer_get(self, question: Question) -> Message:
         if not self._is_here(question):
@@ -106,7 +106,7 @@ class Objects:
         size = wire.get_int(question.body, "size", -(2**31), 2**63 - 1)
         flags = wire.get_int(question.body, "flags", -(2**31), 2**31 - 1)
         caller = Caller.load(wire.get_object(question.body, "caller"))
-        if not self._places.keys.is_here(key_name(kind, key)) or (kind, key) in self._leaving:
+        if not self._homes.keys.is_here(key_name(kind, key)) or (kind, key) in self._leaving:
             return {"again": True}
         wish = wishes.get(kind, key, size, flags & ~(CREAT | EXCL), caller)
         there = await self._porter.do_own(wish)
@@ -152,7 +152,7 @@ class Objects:
         kind, identifier = wishes.split_end(removal.end)
         key = as_int(removal.value)
         made = self._making.get((kind, key))
-        if made and (self._places.own.owner, made[0]) == (removal.owner, removal.size):
+        if made and (self._homes.own.owner, made[0]) == (removal.owner, removal.size):
             del self._making[kind, key]  # the removing process has finished its get call
         with self._holding(kind, key):
             if kind is Kind.MEMORY:
@@ -160,7 +160,7 @@ class Objects:
             if key:
                 await self._release(kind, key)
         if kind is not Kind.MEMORY:
-            await self._places.remove(kind, identifier)
+            await self._homes.remove(kind, identifier)
             await self._heirs.forget(removal.end)
         self._removing.discard(removal.end)
         self._porter.clear(removal)

@@ -27,7 +27,7 @@ from ssi.node.ics.answering import Call as Question
 from ssi.node.ics.ics import Ics
 from ssi.node.ipc import device, wishes
 from ssi.node.ipc.device import Device, Segment
-from ssi.node.ipc.places import MAX_ID, Places
+from ssi.node.ipc.homes import MAX_ID, IpcHomes
 from ssi.node.ipc.wishes import STAT, Kind
 from ssi.node.porter.porter import Porter
 from ssi.node.process.caller import Caller
@@ -50,10 +50,10 @@ class Segments:
     """This node's part of the segments that several nodes have."""
 
     def __init__(
-        self, cluster: Cluster, places: Places, porter: Porter, asking: Asking, ics: Ics
+        self, cluster: Cluster, homes: IpcHomes, porter: Porter, asking: Asking, ics: Ics
     ) -> None:
         self._cluster = cluster
-        self._places = places
+        self._homes = homes
         self._porter = porter
         self._asking = asking
         self._device: Device | None = None
@@ -92,7 +92,7 @@ class Segments:
     # -- the home --------------------------------------------------------------------------------
 
     async def _answer_share(self, question: Question) -> Message:
-        if wire.get_text(question.body, "boot") != self._places.own.boot:
+        if wire.get_text(question.body, "boot") != self._homes.own.boot:
             return {"lost": True}
         await self._cluster.wait_known()
         identifier = wire.get_int(question.body, "id", 0, MAX_ID)
@@ -192,7 +192,7 @@ class Segments:
             if self._kernel.find(identifier):
                 return
             await asyncio.to_thread(self._path(one).unlink, missing_ok=True)
-        await self._places.remove(Kind.MEMORY, identifier)
+        await self._homes.remove(Kind.MEMORY, identifier)
         await self._tell_gone(identifier)
 
     def _is_used(self, identifier: int) -> bool:
@@ -267,7 +267,7 @@ class Segments:
         return {}
 
     def _home_of(self, identifier: int) -> Home | None:
-        return self._places.home_of(Kind.MEMORY, identifier)
+        return self._homes.home_of(Kind.MEMORY, identifier)
 
     async def take(self, dead: list[Home]) -> list[Segment]:
         """Become the home of dead nodes' segments that a live node has; return the segments."""
@@ -325,7 +325,7 @@ class Segments:
                 await self._let_go(one.id)
             elif not self._is_used(one.id):
                 await asyncio.to_thread(device.remove, one.id)
-        if any(self._home_of(identifier) != self._places.own for identifier in gone):
+        if any(self._home_of(identifier) != self._homes.own for identifier in gone):
             await self._ask_others("ipc-left", {})
         async with self._backing:
             await asyncio.to_thread(self._remove_files)
@@ -336,7 +336,7 @@ class Segments:
             here = {self._path(one).name for one in self._kernel.list()}
             for path in self._folder.iterdir():
                 home = self._home_of(int(path.name.partition("-")[0]))
-                own = self._places.is_lowest() if home is None else home == self._places.own
+                own = self._homes.is_lowest() if home is None else home == self._homes.own
                 if own and path.name not in here:
                     path.unlink(missing_ok=True)
 

@@ -8,9 +8,9 @@ import asyncio
 from ssi.node.cluster import Cluster
 from ssi.node.ics.ics import Ics
 from ssi.node.ipc.calls import Calls
+from ssi.node.ipc.homes import IpcHomes
 from ssi.node.ipc.indexes import Indexes
 from ssi.node.ipc.objects import Objects
-from ssi.node.ipc.places import Places
 from ssi.node.ipc.segments import Segments
 from ssi.node.ipc.undoers import Undoers
 from ssi.node.ipc.ways import Ways
@@ -29,16 +29,14 @@ class Ipc:
     def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace, taking: Taking) -> None:
         self._porter = porter = space.porter
         self._ways = Ways(porter)
-        places = Places(cluster)
+        homes = IpcHomes(cluster)
         heirs = Heirs(Kind.IPC, Snapshots(Kind.IPC), porter, cluster, space.asking, ics)
-        self._segments = Segments(cluster, places, porter, space.asking, ics)
+        self._segments = Segments(cluster, homes, porter, space.asking, ics)
         self._undoers = Undoers(porter, space.asking, ics)
-        objects = Objects(places, porter, self._segments, heirs, self._undoers, ics)
+        objects = Objects(homes, porter, self._segments, heirs, self._undoers, ics)
         taking.makers.append(objects.take)
-        indexes = Indexes(Sysvipc(lambda: places.others, ics))
-        calls = Calls(
-            places, porter, objects, self._segments, indexes, space.asking, space.listener
-        )
+        indexes = Indexes(Sysvipc(lambda: homes.others, ics))
+        calls = Calls(homes, porter, objects, self._segments, indexes, space.asking, space.listener)
         calls.serve(space.foreign.judges)
 
     async def run(self) -> None:

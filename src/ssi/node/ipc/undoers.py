@@ -20,7 +20,7 @@ from ssi.node.ics.ics import Ics
 from ssi.node.porter.frames import Frame, Kind, Operation, Type
 from ssi.node.porter.porter import Porter
 from ssi.node.process.caller import MAX_PID
-from ssi.node.process.ends import wait_status
+from ssi.node.process.exits import wait_status
 from ssi.node.processes import start_of
 from ssi.node.tasks import Tasks
 

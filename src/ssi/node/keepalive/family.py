@@ -77,7 +77,7 @@ async def list_family(run: int, leader: int) -> Collection[int]:
     return (await by_own_thread(lambda: _list_family(run, leader))).keys() - {leader}
 
 
-def _find_heir(run: int, leader: int) -> int | None:
+def _find_daemon(run: int, leader: int) -> int | None:
     family = _list_family(run, leader)
     family.pop(leader, None)
     eldest = [pid for pid, parent in family.items() if parent not in family]
@@ -86,9 +86,9 @@ def _find_heir(run: int, leader: int) -> int | None:
     return None
 
 
-async def find_heir(run: int, leader: int) -> int | None:
+async def find_daemon(run: int, leader: int) -> int | None:
     """Return the run's oldest process whose parent is not one of the run's processes."""
-    return await by_own_thread(lambda: _find_heir(run, leader))
+    return await by_own_thread(lambda: _find_daemon(run, leader))
 
 
 async def wait_process(pid: int, begun: int) -> None:

@@ -20,7 +20,7 @@ from ssi.node.cluster import Cluster
 from ssi.node.keepalive.accounts import Account, find_account
 from ssi.node.keepalive.family import (
     end_family,
-    find_heir,
+    find_daemon,
     make_limits,
     mark_process,
     signal_program,
@@ -209,7 +209,7 @@ class Run:
             goes_on = status == 0 or self._state is SlotState.DAEMONIZE
             if not goes_on or self._wanted_end or time.monotonic() > until:
                 return status
-            heir = await find_heir(self._number, self._pid)
+            heir = await find_daemon(self._number, self._pid)
             if heir is None:
                 return status
             self._note(heir, SlotState.DAEMONIZE)

@@ -61,7 +61,7 @@ ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Arrival:
+class Newcomer:
     """A process that a leveller has sent here."""
 
     time_s: float
@@ -85,7 +85,7 @@ class Leveller:
         self._registered = Registered()
         self._looked = asyncio.Event()
         self._tasks = Tasks()
-        self._arrivals: dict[int, Arrival] = {}
+        self._arrivals: dict[int, Newcomer] = {}
         self._kept: dict[int, float] = {}
         """Until when a process is not tried again."""
         ics.serve("level-offer", self._answer_offer)
@@ -232,7 +232,7 @@ class Leveller:
             return False  # the process was killed while its program was to begin
         kin = {pid, *(int(fields[index]) for index in (PARENT, GROUP, SESSION))}
         places = self._space.places
-        return all(origin_of(one) == places.node and not places.is_placeholder(one) for one in kin)
+        return all(origin_of(one) == places.node and not places.only_holds_pid(one) for one in kin)
 
     # -- moves -----------------------------------------------------------------------------------
 
@@ -276,7 +276,7 @@ class Leveller:
         if len(self._arrivals) >= REMEMBERED:
             for gone in [one for one in self._arrivals if not Path(f"/proc/{one}").exists()]:
                 del self._arrivals[gone]
-        self._arrivals[pid] = Arrival(time.monotonic(), is_subject, why)
+        self._arrivals[pid] = Newcomer(time.monotonic(), is_subject, why)
 
     async def empty(self) -> None:
         """Move all movable processes away before this node leaves, unless all nodes leave."""

@@ -16,8 +16,8 @@ from ssi.common import wire
 from ssi.node.launcher import Program
 from ssi.node.migration import criu
 from ssi.node.migration.course import Course
-from ssi.node.migration.holder import Holder, spent, wait_first
 from ssi.node.migration.locks import Locks, find_waiting, list_locks, list_takers
+from ssi.node.migration.watched import Watched, spent, wait_first
 from ssi.node.migration.wishes import File, Wishes
 from ssi.node.process.body import Body
 from ssi.node.process.ghost import Ghost
@@ -84,9 +84,9 @@ class Arrival(Course):
     stood: Stood | None = None
     given_up: bool = False
     """The ghost or stand-in has been given up for the process."""
-    restorer: Holder | None = None
+    restorer: Watched | None = None
     """CRIU, after CRIU has forked away from the process."""
-    takers: list[Holder] = dataclasses.field(default_factory=list)
+    takers: list[Watched] = dataclasses.field(default_factory=list)
     """The helpers that wait for the locks of the process."""
     settling: asyncio.Task[None] | None = None
     """The task that restores and records the process, or ends the arrival."""
@@ -152,10 +152,10 @@ class Arrival(Course):
             return None
         arrival = cls(folder, saved["source"], wire.get(saved, "wishes", Wishes))
         if saved["criu"]:
-            arrival.restorer = Holder.find(*saved["criu"])
+            arrival.restorer = Watched.find(*saved["criu"])
         if arrival.wishes.locks:
             waiting = {pid for pid, _, _ in find_waiting()}
-            arrival.takers = [Holder(pid) for pid in list_takers(folder.name) if pid in waiting]
+            arrival.takers = [Watched(pid) for pid in list_takers(folder.name) if pid in waiting]
         return arrival
 
     def save(self) -> None:

@@ -28,10 +28,10 @@ from ssi.node.migration import criu, landing, rewrite, room, transfer
 from ssi.node.migration.arrival import GIVEN_UP, Arrival, Stage
 from ssi.node.migration.barrier import Answer, Barrier, Question, Verdict
 from ssi.node.migration.criu import Way
-from ssi.node.migration.holder import Holder
 from ssi.node.migration.locks import Locks, end_takers
 from ssi.node.migration.pagers import Pagers
 from ssi.node.migration.standing import Standing
+from ssi.node.migration.watched import Watched
 from ssi.node.migration.wishes import File, Wishes
 from ssi.node.pids import any_pid
 from ssi.node.process.bodies import FD_MASK
@@ -349,7 +349,7 @@ class Arrivals:
             if question == Question.FILE:
                 return await self._give_file(arrival, number, asker)
             if question == Question.LOCK:
-                arrival.takers.append(Holder(number))
+                arrival.takers.append(Watched(number))
                 return Answer(Verdict.GO_ON)
         if asker == arrival.pid:
             return await self._standing.hear(arrival, question, number)
@@ -371,7 +371,7 @@ class Arrivals:
         return Answer(Verdict.GO_ON, fd)
 
     def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
-        arrival.restorer = restorer = Holder(pid)
+        arrival.restorer = restorer = Watched(pid)
 
         async def watch() -> None:
             await restorer.ended.wait()

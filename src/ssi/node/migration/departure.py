@@ -15,7 +15,7 @@ from ssi.node.migration import dumps, rewrite
 from ssi.node.migration.barrier import Answer, Verdict, make_ghost
 from ssi.node.migration.course import Course
 from ssi.node.migration.dumps import DONE, Dump
-from ssi.node.migration.holder import Holder
+from ssi.node.migration.watched import Watched
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.body import Body
 from ssi.node.process.family import Child
@@ -111,7 +111,7 @@ class Departure(Course):
         """Record the departure for the next ssid: the target is about to be asked."""
         saved = {
             "pid": self.pid, "begun": self.dump.begun, "target": self.target,
-            "criu": self.dump.holder, "keeper": self.keeper, "takes_place": self.takes_place,
+            "criu": self.dump.criu, "keeper": self.keeper, "takes_place": self.takes_place,
             "body": self.body.id if self.body else "", "plan": self.plan,
         }  # fmt: skip
         write_bytes(self.folder / RECORD, wire.encode(saved))
@@ -123,7 +123,7 @@ class Departure(Course):
             saved = json.loads(read_text(folder / RECORD))
         except (OSError, ValueError):
             return None
-        dump = Dump(saved["pid"], saved["begun"], folder, Holder.find(*saved["criu"]))
+        dump = Dump(saved["pid"], saved["begun"], folder, Watched.find(*saved["criu"]))
         if (folder / DONE).exists():
             dump.reach(dumps.Stage.DONE)
         return cls(

@@ -28,13 +28,13 @@ from ssi.node.migration.departure import DECIDED, Departure, Stage
 from ssi.node.migration.dumps import FOLDER, STAYS, Dumps
 from ssi.node.migration.files import Files
 from ssi.node.migration.handover import Handover
-from ssi.node.migration.holder import (
+from ssi.node.migration.obstacles import Obstacles, check_right, find_lost, raise_refusal
+from ssi.node.migration.watched import (
     STILL_S,
+    CriuKilled,
     Fate,
-    HolderKilled,
     wait_first,
 )
-from ssi.node.migration.obstacles import Obstacles, check_right, find_lost, raise_refusal
 from ssi.node.process.caller import MAX_PID, Caller
 from ssi.node.process.family import Family, list_children
 from ssi.node.process.foreign import Foreign
@@ -265,10 +265,10 @@ class Departures:
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False
         try:
-            faults.hit("departure-begun", dump.holder.pid)
+            faults.hit("departure-begun", dump.criu.pid)
             await dump.wait_dumped(refused)
             is_dumped = True
-            faults.hit("departure-dumped", dump.holder.pid)
+            faults.hit("departure-dumped", dump.criu.pid)
             await self._handover.hand_over(departure, stream, connection)
         finally:
             dump.decide(STAYS)
@@ -276,7 +276,7 @@ class Departures:
                 # CRIU may be waiting for the receiver of the pages, and so may the page server.
                 with contextlib.suppress(OSError):
                     connection.shutdown(socket.SHUT_RDWR)
-            await dump.holder.wait_end()
+            await dump.criu.wait_end()
 
     def _hold_connections(self, departure: Departure) -> None:
         """Keep the TCP packets for the process from now on: the process is frozen."""
@@ -310,10 +310,10 @@ class Departures:
                 if not await self._handover.ask_target(departure, "ready"):
                     await self._handover.look_after_ghost(departure)
                     raise CannotMove("the process was not ready yet")
-                is_held = departure.plan.kind and not departure.dump.holder.ended.is_set()
+                is_held = departure.plan.kind and not departure.dump.criu.ended.is_set()
                 if not departure.body and not is_held:
                     # CRIU released the process while no ssid ran.
-                    raise HolderKilled
+                    raise CriuKilled
                 await self._handover.decide(departure)
             await self._handover.commit(departure)
         except SsiError as error:

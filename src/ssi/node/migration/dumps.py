@@ -19,16 +19,16 @@ from ssi.node.migration import criu
 from ssi.node.migration.barrier import Answer, Barrier, Question, Verdict
 from ssi.node.migration.course import Course
 from ssi.node.migration.criu import CannotMove, Way
-from ssi.node.migration.holder import (
+from ssi.node.migration.locks import end_takers
+from ssi.node.migration.pagers import Pagers
+from ssi.node.migration.watched import (
+    CriuKilled,
     Fate,
-    Holder,
-    HolderKilled,
+    Watched,
     find_fate,
     spent,
     wait_first,
 )
-from ssi.node.migration.locks import end_takers
-from ssi.node.migration.pagers import Pagers
 from ssi.node.processes import read_status, reap, start_of
 from ssi.node.waiting import wait_until
 
@@ -66,7 +66,7 @@ class Dump(Course):
     """When the process began."""
     folder: Path
     """The folder of the images."""
-    holder: Holder
+    criu: Watched
     """CRIU, from its start."""
     way: Way = Way.BY_CRIU
     """How the memory of the process travels."""
@@ -93,10 +93,10 @@ class Dump(Course):
 
     async def wait_dumped(self, refused: asyncio.Future[Any] | None = None) -> None:
         """Wait until the images are written; raises CannotMove, or the error of `refused`."""
-        events: list[Awaitable[object]] = [self.holder.ended.wait(), self.wait(Stage.DUMPED)]
+        events: list[Awaitable[object]] = [self.criu.ended.wait(), self.wait(Stage.DUMPED)]
         if refused:
             events.append(asyncio.shield(refused))
-        progress = await wait_first(events, lambda: spent(self.holder.pid))
+        progress = await wait_first(events, lambda: spent(self.criu.pid))
         if refused and not refused.cancel():
             await refused
         if not progress:
@@ -111,9 +111,9 @@ class Dump(Course):
     async def hold(self) -> None:
         """Make the process end if CRIU is killed from now on; raises CannotMove."""
         self.reach(Stage.HOLDS)
-        await wait_first([self.wait(Stage.HELD), self.holder.ended.wait()])
+        await wait_first([self.wait(Stage.HELD), self.criu.ended.wait()])
         if self.stage < Stage.HELD and self.fate != Fate.GONE:
-            raise HolderKilled
+            raise CriuKilled
 
     def decide(self, answer: Answer) -> None:
         """Give CRIU this verdict, unless CRIU has a verdict already."""
@@ -137,7 +137,7 @@ class Dump(Course):
             self.reach(Stage.HELD)
             await self.wait(Stage.DECIDED)
             return self.answer
-        if question == Question.DONE and faults.hit("departure-followed", self.holder.pid):
+        if question == Question.DONE and faults.hit("departure-followed", self.criu.pid):
             return Answer(Verdict.GO_ON)
         if question == Question.DONE and self.stage < Stage.DONE:
             if number == 0:
@@ -177,7 +177,7 @@ class Dumps:
         move = secrets.token_hex(8)
         folder = FOLDER / move
         folder.mkdir(mode=0o700, parents=True)
-        dump = Dump(pid, begun, folder, Holder(criu.dump(move, pid, folder, way)), way)
+        dump = Dump(pid, begun, folder, Watched(criu.dump(move, pid, folder, way)), way)
         self.add(dump)
         return dump
 
@@ -198,8 +198,8 @@ class Dumps:
     async def end(self, dump: Dump) -> None:
         """Have CRIU end, and let the process go on if nothing else was decided."""
         dump.decide(STAYS)
-        await dump.holder.wait_end()
-        reap(dump.holder.pid)
+        await dump.criu.wait_end()
+        reap(dump.criu.pid)
         self.forget(dump)
 
     def forget(self, dump: Dump) -> None:

@@ -26,7 +26,7 @@ from ssi.node.porter.frames import Kind
 from ssi.node.porter.kept import kind_of
 from ssi.node.process import positions
 from ssi.node.process.bodies import FD_MASK
-from ssi.node.process.body import Body, Life
+from ssi.node.process.body import Body, Phase
 from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, is_same, list_open
 from ssi.node.process.device import PATH, Device, duplicated
 from ssi.node.process.jobcontrol import list_people
@@ -136,7 +136,7 @@ class Files:
         except OSError:
             # The handle leads nowhere, on the target as here.
             return {"fd": handle & FD_MASK, "node": 0, "ghost": ""}
-        if owner.life is Life.LINK:
+        if owner.phase is Phase.LINK:
             found.owners[owner.id] = owner
         elif owner is not body:
             # The handle belongs to another body, such as a parent that forked the process here.

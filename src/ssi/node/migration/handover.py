@@ -29,11 +29,11 @@ from ssi.node.migration.barrier import Answer, Verdict
 from ssi.node.migration.criu import CannotMove, Way
 from ssi.node.migration.departure import DECIDED, Departure, Plan, Stage
 from ssi.node.migration.files import Files, Sorted, refuse_descriptors
-from ssi.node.migration.holder import Fate, HolderKilled, wait_first
 from ssi.node.migration.locks import list_locks
+from ssi.node.migration.watched import CriuKilled, Fate, wait_first
 from ssi.node.migration.wishes import Wishes
 from ssi.node.pids import origin_of
-from ssi.node.process.body import Body, Life
+from ssi.node.process.body import Body, Phase
 from ssi.node.process.family import Family
 from ssi.node.process.ghost import Kind
 from ssi.node.process.jobcontrol import list_ancestors, parent_of
@@ -62,19 +62,19 @@ class Handover:
         departure.save()
         try:
             await self._send(departure, connection)
-            faults.hit("departure-sent", departure.dump.holder.pid)
+            faults.hit("departure-sent", departure.dump.criu.pid)
             if departure.goes_home or departure.takes_place:
                 await departure.dump.hold()
             else:
-                departure.dump.holder.check()
+                departure.dump.criu.check()
             await stream.send(wishes)
             await self._await_ready(departure, stream)
         except SsiError:
             await self.look_after_ghost(departure)
             raise
-        faults.hit("departure-ready", departure.dump.holder.pid)
+        faults.hit("departure-ready", departure.dump.criu.pid)
         await self.decide(departure)
-        faults.hit("departure-committed", departure.dump.holder.pid)
+        faults.hit("departure-committed", departure.dump.criu.pid)
         await self.commit(departure)
 
     # -- images and wishes -----------------------------------------------------------------------
@@ -108,7 +108,7 @@ class Handover:
             children_here = any(one.node == self._places.node for one in departure.children)
             kind = Kind.REMNANT if found.kept or children_here else ""
             parent = parent_of(departure.pid)
-            if origin_of(parent) and not self._places.is_placeholder(parent):
+            if origin_of(parent) and not self._places.only_holds_pid(parent):
                 kind = Kind.PLACEHOLDER
         owners = [(owner.home, owner.id) for owner in found.owners.values()]
         return Plan(kind, found.kept, found.halves, owners)
@@ -136,12 +136,12 @@ class Handover:
         ready = asyncio.ensure_future(self._hear_ready(departure, stream))
         waits: list[Awaitable[object]] = [asyncio.shield(ready)]
         if departure.dump.stage < dumps.Stage.HELD:
-            waits.append(departure.dump.holder.ended.wait())
+            waits.append(departure.dump.criu.ended.wait())
         # The target limits this wait.
         await wait_first(waits)
         if not ready.done():
             ready.cancel()
-            raise HolderKilled
+            raise CriuKilled
         await ready
 
     async def _hear_ready(self, departure: Departure, stream: Stream) -> None:
@@ -172,7 +172,7 @@ class Handover:
             is_lost = await self.ask_target(departure, "given_up")
         if is_lost:
             if body and departure.goes_home:
-                body.life = Life.LEFT
+                body.phase = Phase.LEFT
             departure.dump.decide(Answer(Verdict.KILL))
 
     # -- the process leaves ----------------------------------------------------------------------
@@ -205,7 +205,7 @@ class Handover:
         """Carry out the plan for a process that has left, then let the target run the process."""
         body = departure.body
         if body:
-            body.life = Life.LEFT
+            body.phase = Phase.LEFT
         departure.follow_plan()
         if failure := await self._await_done(departure):
             await self._take_back(departure)
@@ -217,7 +217,7 @@ class Handover:
             self._bodies.leave_behind(body)
         self._family.leave(departure.pid)
         self._family.follow(departure.pid, departure.children)
-        faults.hit("departure-done", departure.dump.holder.pid)
+        faults.hit("departure-done", departure.dump.criu.pid)
         # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
         await self._tell_target(departure, goes_on=True)
@@ -226,7 +226,7 @@ class Handover:
     async def _await_done(self, departure: Departure) -> int:
         """Return 0 when at most a ghost is left of the process here, or an errno."""
         dump = departure.dump
-        await wait_first([dump.wait(dumps.Stage.DONE), dump.holder.ended.wait()])
+        await wait_first([dump.wait(dumps.Stage.DONE), dump.criu.ended.wait()])
         if dump.stage >= dumps.Stage.DONE and not (departure.body and dump.failure):
             return dump.failure
         fate = dump.fate

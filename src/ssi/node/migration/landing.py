@@ -19,7 +19,7 @@ from ssi.common import wire
 from ssi.common.wire import Message
 from ssi.node.accepting import accept
 from ssi.node.ics.connection import set_options
-from ssi.node.ics.places import Places
+from ssi.node.ics.endpoints import Endpoints
 
 logger = logging.getLogger(__name__)
 
@@ -37,12 +37,12 @@ _SO_SNDBUFFORCE = 32
 class Landing:
     """Waits for one connection of one node."""
 
-    def __init__(self, own: int, other: int, places: Places | None = None) -> None:
+    def __init__(self, own: int, other: int, endpoints: Endpoints | None = None) -> None:
         """Raises OSError."""
         self._other = other
-        self._places = places or Places()
+        self._endpoints = endpoints or Endpoints()
         self._token = secrets.token_bytes(TOKEN)
-        self._listener = socket.create_server((self._places.address(own), 0), backlog=BACKLOG)
+        self._listener = socket.create_server((self._endpoints.address(own), 0), backlog=BACKLOG)
         self._listener.setblocking(False)
 
     def describe(self) -> Message:
@@ -54,8 +54,8 @@ class Landing:
         async with asyncio.timeout(CONNECT_S):
             while True:
                 come, (address, port) = await accept(self._listener)
-                known = address == self._places.address(self._other)
-                if known and port in self._places.sources and await self._hear_token(come):
+                known = address == self._endpoints.address(self._other)
+                if known and port in self._endpoints.sources and await self._hear_token(come):
                     return come
                 logger.warning("refused from %s: no connection of a move", address)
                 come.close()
@@ -85,20 +85,20 @@ class Landing:
 
 
 async def connect(
-    own: int, other: int, landing: Message, places: Places | None = None
+    own: int, other: int, landing: Message, endpoints: Endpoints | None = None
 ) -> socket.socket:
     """Return a connection to the landing that another node has described.
 
     Raises ProtocolError, OSError, TimeoutError.
     """
-    places = places or Places()
+    endpoints = endpoints or Endpoints()
     port, token = wire.get_int(landing, "port", 1, 65535), wire.get_bytes(landing, "token")
-    connection = places.bind_own(own)
+    connection = endpoints.bind_own(own)
     try:
         connection.setblocking(False)
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(CONNECT_S):
-            await loop.sock_connect(connection, (places.address(other), port))
+            await loop.sock_connect(connection, (endpoints.address(other), port))
             set_options(connection)
             await loop.sock_sendall(connection, token)
         # CRIU needs a blocking socket.

@@ -29,7 +29,7 @@ from ssi.node.asking import Asking
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
 from ssi.node.migration.criu import VARIABLE, CannotMove
-from ssi.node.migration.holder import Holder
+from ssi.node.migration.watched import Watched
 from ssi.node.process import flocks
 from ssi.node.process.caller import Pid
 from ssi.node.process.descriptors import find_sharers, is_on_root, is_same
@@ -161,7 +161,7 @@ class Locks:
             "waiters": [{"pid": pid, "inode": one} for pid, one, _ in waiting if one in inodes]
         }  # fmt: skip
 
-    async def wait_queued(self, takers: Collection[Holder]) -> None:
+    async def wait_queued(self, takers: Collection[Watched]) -> None:
         """Wait until each taker has its lock or is in the lock's queue."""
         async with asyncio.timeout(QUEUED_S):
             while True:

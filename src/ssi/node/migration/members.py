@@ -79,6 +79,6 @@ class Members:
         return {
             "members": [
                 {"pid": pid, "parent": parent_of(pid)} for pid in list_people()
-                if number_of(pid) == number and not self._places.is_placeholder(pid)
+                if number_of(pid) == number and not self._places.only_holds_pid(pid)
             ]
         }  # fmt: skip

@@ -23,7 +23,7 @@ from pathlib import Path
 from ssi.common import wire
 from ssi.common.wire import Message
 from ssi.node.connections.connections import Connections
-from ssi.node.devfs.places import FOLDER
+from ssi.node.devfs.inodes import FOLDER
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
 from ssi.node.keepalive import family

@@ -21,8 +21,8 @@ from pathlib import Path
 from ssi.common import wire
 from ssi.node.cluster import Cluster
 from ssi.node.migration.criu import ENTER, FOLLOWING, Way
-from ssi.node.migration.holder import Holder, wait_first
 from ssi.node.migration.images import Fields, Image
+from ssi.node.migration.watched import Watched, wait_first
 from ssi.node.process.places import Places
 from ssi.node.processes import read_status, reap, start_process
 from ssi.node.root import USERLAND
@@ -111,15 +111,15 @@ def _misses(pid: int) -> bool:
 class Pager:
     """A pager, and the node from which the pager fetches."""
 
-    holder: Holder
+    process: Watched
     source: int
     pid: int
     pages: int
     """The number of pages that the process left on the source."""
 
     def signal(self, number: int) -> None:
-        if not self.holder.ended.is_set():
-            os.killpg(self.holder.pid, number)
+        if not self.process.ended.is_set():
+            os.killpg(self.process.pid, number)
 
 
 class Kept:
@@ -135,23 +135,23 @@ class Kept:
 
     def add(self, pid: int) -> None:
         """Hide a keeper until its end."""
-        holder = Holder(pid)
-        (KEPT / str(pid)).write_text(f"{holder.begun}\n")
-        self._watch(holder)
+        process = Watched(pid)
+        (KEPT / str(pid)).write_text(f"{process.begun}\n")
+        self._watch(process)
 
-    def _watch(self, holder: Holder) -> None:
-        self._hidden.add(holder.pid)
-        self._tasks.spawn(self._await_end(holder))
+    def _watch(self, process: Watched) -> None:
+        self._hidden.add(process.pid)
+        self._tasks.spawn(self._await_end(process))
 
-    async def _await_end(self, holder: Holder) -> None:
-        await holder.ended.wait()
-        (KEPT / str(holder.pid)).unlink(missing_ok=True)
-        self._hidden.discard(holder.pid)
+    async def _await_end(self, process: Watched) -> None:
+        await process.ended.wait()
+        (KEPT / str(process.pid)).unlink(missing_ok=True)
+        self._hidden.discard(process.pid)
 
     def take_over(self) -> None:
         KEPT.mkdir(mode=0o700, exist_ok=True)
         for path in KEPT.iterdir():
-            self._watch(Holder.find(int(path.name), int(path.read_text() or 0)))
+            self._watch(Watched.find(int(path.name), int(path.read_text() or 0)))
 
 
 class Pagers:
@@ -173,19 +173,19 @@ class Pagers:
             listener.listen()
             fds = [one.fileno() for one in (listener, connection, file)]
             argv = [ENTER, os.fspath(USERLAND), PROGRAM, *map(str, fds)]
-            holder = Holder(start_process(argv, fds=fds))
-        pager = Pager(holder, source, pid, sum(count for _, count in ranges))
+            process = Watched(start_process(argv, fds=fds))
+        pager = Pager(process, source, pid, sum(count for _, count in ranges))
         (FOLDER / move).write_bytes(wire.encode(pager))
         logger.info("move %s: %d pages of process %d follow", move, pager.pages, pid)
         self._watch(move, pager)
 
     def _watch(self, move: str, pager: Pager) -> None:
         self._all[move] = pager
-        self._tasks.spawn(self._await_end(move, pager.holder))
+        self._tasks.spawn(self._await_end(move, pager.process))
 
-    async def _await_end(self, move: str, holder: Holder) -> None:
-        await holder.ended.wait()
-        reap(holder.pid)
+    async def _await_end(self, move: str, process: Watched) -> None:
+        await process.ended.wait()
+        reap(process.pid)
         (FOLDER / move).unlink(missing_ok=True)
         del self._all[move]
 
@@ -204,7 +204,7 @@ class Pagers:
             except ValueError:
                 path.unlink()
                 continue
-            self._watch(path.name, Pager(Holder.find(*saved.pop("holder")), **saved))
+            self._watch(path.name, Pager(Watched.find(*saved.pop("process")), **saved))
 
     def count_missing(self) -> int:
         """Return how many pages are still to come, as far as can be known."""
@@ -220,4 +220,4 @@ class Pagers:
         while self._all:
             if not await asyncio.to_thread(_misses, pid):
                 return
-            await wait_first([pager.holder.ended.wait() for pager in self._all.values()])
+            await wait_first([pager.process.ended.wait() for pager in self._all.values()])

@@ -37,17 +37,17 @@ from ssi.node.migration.barrier import Answer, Barrier, Question, Verdict, make_
 from ssi.node.migration.belongings import Belongings
 from ssi.node.migration.course import Course
 from ssi.node.migration.criu import CannotMove
-from ssi.node.migration.holder import Holder, wait_first
 from ssi.node.migration.images import edit
 from ssi.node.migration.losses import is_terminal
 from ssi.node.migration.rewrite import NAME, REGULAR, SIZE, FileType
 from ssi.node.migration.saved import Saved, Source
 from ssi.node.migration.saves import has_rights, read_processor
+from ssi.node.migration.watched import Watched, wait_first
 from ssi.node.pids import any_pid, origin_of
 from ssi.node.process.body import Body
 from ssi.node.process.caller import MAX_PID, Caller, read_caller
 from ssi.node.process.device import duplicated
-from ssi.node.process.ends import read_zombie
+from ssi.node.process.exits import read_zombie
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.places import Places
@@ -113,7 +113,7 @@ class Restarts:
         self._asking = asking
         self._places = places
         self._barrier = barrier
-        ics.serve("holder", foreign.pass_on(self._answer_holder))
+        ics.serve("holder", foreign.pass_on(self._answer_occupant))
 
     async def restart(self, source: Source, caller: Caller, start: Start) -> None:
         """Restart a saved process; raises SsiError with the reason for a failure."""
@@ -159,7 +159,7 @@ class Restarts:
             await self._check_pid(pid)
             yield
 
-    async def _answer_holder(self, call: Call) -> Message:
+    async def _answer_occupant(self, call: Call) -> Message:
         pid = wire.get_int(call.body, "pid", 1, MAX_PID)
         with contextlib.suppress(OSError):
             if read_zombie(pid) is None:
@@ -208,7 +208,7 @@ class Restarts:
                 break
         if failure:
             _raise_failure(restart.pid, failure)
-        child = Holder(restart.pid)
+        child = Watched(restart.pid)
         try:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(READY_S):

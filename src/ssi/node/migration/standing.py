@@ -20,14 +20,14 @@ from ssi.node.launcher import STAYS
 from ssi.node.migration import criu, rewrite
 from ssi.node.migration.arrival import Arrival, Stage, Stood
 from ssi.node.migration.barrier import Answer, Question, Verdict, make_criu, make_ghost
-from ssi.node.migration.holder import Holder, wait_first
 from ssi.node.migration.holding import holding
 from ssi.node.migration.locks import Locks
 from ssi.node.migration.obstacles import find_lost
 from ssi.node.migration.pagers import Pagers
+from ssi.node.migration.watched import Watched, wait_first
 from ssi.node.migration.wishes import File
 from ssi.node.process.caller import read_caller
-from ssi.node.process.ends import read_zombie
+from ssi.node.process.exits import read_zombie
 from ssi.node.process.family import list_children
 from ssi.node.process.ghost import Ghost, Kind, is_stopped
 from ssi.node.process.places import Places
@@ -65,7 +65,7 @@ class Standing:
             raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
         was, was_stopped = ghost.again(), is_stopped(ghost.pid)
         arrival.stood = Stood(was)
-        stander = Holder(ghost.pid)
+        stander = Watched(ghost.pid)
         try:
             ghost.users.move(arrival.source, self._places.node, wishes.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
@@ -150,7 +150,7 @@ class Standing:
             arrival.program, pid=0, session=False, group=group if joins else STAYS,
             blocked=CHILD_SIGNAL,
         )  # fmt: skip
-        stander = Holder(pid)
+        stander = Watched(pid)
         try:
             async with _holding_children(arrival):
                 with criu.opened(arrival.folder) as (fds, numbers):
@@ -164,7 +164,7 @@ class Standing:
         finally:
             stander.close()
 
-    async def _take_back(self, stand_in: StandIn, stander: Holder) -> None:
+    async def _take_back(self, stand_in: StandIn, stander: Watched) -> None:
         """Make an unrestored process the stand-in above its children again."""
         try:
             await self._bodies.take_back(stand_in)
@@ -173,7 +173,7 @@ class Standing:
             stander.kill()
 
 
-async def _await_failure(arrival: Arrival, stander: Holder) -> None:
+async def _await_failure(arrival: Arrival, stander: Watched) -> None:
     """Wait a moment for an unrestored process to react to CRIU's end.
 
     The process may treat that end like any other failure.
@@ -196,7 +196,7 @@ async def _holding_children(arrival: Arrival) -> AsyncIterator[None]:
         yield
 
 
-def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Holder) -> None:
+def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Watched) -> None:
     """Duplicate the ghost's descriptors that this or other processes use; raises OSError."""
     wanted = {one.fd for one in files if one.is_of(ghost)}
     for fd in wanted.union(*ghost.users.others.values()):

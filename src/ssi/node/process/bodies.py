@@ -31,8 +31,8 @@ from ssi.node.ics.ics import Ics
 from ssi.node.launcher import Launcher, Program
 from ssi.node.pids import any_pid, origin_of
 from ssi.node.porter.frames import Lead, end_of
-from ssi.node.process import ends, flocks
-from ssi.node.process.body import Body, Life
+from ssi.node.process import exits, flocks
+from ssi.node.process.body import Body, Phase
 from ssi.node.process.caller import MAX_PID, MAX_UID, read_caller
 from ssi.node.process.device import Device
 from ssi.node.process.jobcontrol import list_group, parent_of, session_of
@@ -106,7 +106,7 @@ class Bodies:
     @property
     def arriving(self) -> Sequence[Body]:
         """The bodies that are arriving from another node, and do not run yet."""
-        return [body for body in self._by_id.values() if body.life is Life.ARRIVES]
+        return [body for body in self._by_id.values() if body.phase is Phase.ARRIVES]
 
     async def wait_arrived(self, pid: int) -> None:
         """Wait until any arrival of process `pid` has succeeded or failed."""
@@ -127,7 +127,7 @@ class Bodies:
             return self.add(key, home, tty, pinned=pinned)
         body.pid, body.begun, body.status, body.parent, body.foreground = 0, 0, None, 0, 0
         body.job = PREFIX + key
-        body.life, body.kept = Life.HERE, False
+        body.phase, body.kept = Phase.HERE, False
         body.reporter, body.ended, body.gone = None, asyncio.Event(), asyncio.Event()
         self._lead(body)
         return body
@@ -135,13 +135,15 @@ class Bodies:
     def expect(self, key: str, home: int, tty: int, *, pinned: bool) -> Body:
         """Return a body that comes from another node."""
         body = self._obtain(key, home, tty, pinned=pinned)
-        body.life = Life.ARRIVES
+        body.phase = Phase.ARRIVES
         self.save(body)
         return body
 
     def expect_in_place(self, key: str, home: int, tty: int, pid: int, *, pinned: bool) -> Body:
         """Return an arriving body that replaces the existing process `pid`."""
-        left = (one for one in self._by_id.values() if one.life is Life.REMNANT and one.pid == pid)
+        left = (
+            one for one in self._by_id.values() if one.phase is Phase.REMNANT and one.pid == pid
+        )
         if body := next(left, None):
             self._forget(body)
             body.id, body.home, body.tty, body.pinned = key, home, tty, pinned
@@ -150,7 +152,7 @@ class Bodies:
             body = self._obtain(key, home, tty, pinned=pinned)
             body.job, body.pid, body.begun = "", pid, start_of(pid)
             self._tasks.spawn(self._watch(body))
-        body.life = Life.ARRIVES
+        body.phase = Phase.ARRIVES
         self.save(body)
         return body
 
@@ -159,7 +161,7 @@ class Bodies:
         body = self._by_id.get(key)
         if body is None:
             body = self.add(key, node, 0, pinned=False)
-            body.life, body.kept = Life.LINK, True
+            body.phase, body.kept = Phase.LINK, True
             self.save(body)
         return body
 
@@ -169,7 +171,7 @@ class Bodies:
         """Return an arriving body that replaces its stand-in and takes the stand-in's children."""
         one, job = place
         body = self._obtain(key, home, tty, pinned=pinned)
-        body.life = Life.ARRIVES
+        body.phase = Phase.ARRIVES
         body.pid, body.job, body.devices = one.pid, job, one.devices
         if one.above:
             body.parent = one.above.pid
@@ -186,7 +188,7 @@ class Bodies:
 
     def leave_behind(self, body: Body) -> None:
         """Record that the body has left, and that a remnant stays as its children's parent."""
-        body.life = Life.REMNANT
+        body.phase = Phase.REMNANT
         self.save(body)
 
     async def give_back(self, body: Body) -> None:
@@ -196,7 +198,7 @@ class Bodies:
             self._arrivals.tell()
             return
         # ssid no longer needs to wait for the process's end.
-        body.life, body.pid = Life.HERE, 0
+        body.phase, body.pid = Phase.HERE, 0
         await self.drop(body)
 
     # -- a daemon's beginning --------------------------------------------------------------------
@@ -227,16 +229,16 @@ class Bodies:
             self._resume(body)
 
     def _resume(self, body: Body) -> None:
-        if body.life is Life.LINK:
+        if body.phase is Phase.LINK:
             return
-        if body.life is Life.OVER:
+        if body.phase is Phase.OVER:
             body.ended.set()
             body.gone.set()
             self._tell_closed(body)
             return
         client = self._client_of(body)
         job = client.job_of(body.job)
-        if body.life is Life.ARRIVES and body.job and job is None:
+        if body.phase is Phase.ARRIVES and body.job and job is None:
             self._forget(body)
             return
         if body.status is not None:
@@ -257,7 +259,7 @@ class Bodies:
             body.pid = job[0]
             if job[1] is not None:
                 self._take_status(body, job[1])
-        if body.life is Life.ARRIVES:
+        if body.phase is Phase.ARRIVES:
             return
         self._start_reporter(body)
         self._tell_closed(body)
@@ -316,7 +318,7 @@ class Bodies:
 
     def begin(self, body: Body) -> None:
         """Mark the body as running, and start reporting its state to the ghost."""
-        body.life = Life.HERE
+        body.phase = Phase.HERE
         self._arrivals.tell()
         with contextlib.suppress(OSError):
             body.begun = start_of(body.pid)
@@ -405,7 +407,7 @@ class Bodies:
 
     async def _watch(self, body: Body) -> None:
         """Wait for the end of a body that is no launcher's child."""
-        self._take_status(body, await ends.wait_status(body.pid))
+        self._take_status(body, await exits.wait_status(body.pid))
 
     def _start_reporter(self, body: Body) -> None:
         if body.reporter is None:
@@ -415,9 +417,9 @@ class Bodies:
         """Report the body's state changes to the ghost, until the body has ended."""
         while True:
             status = await body.states.get()
-            if body.life is Life.ARRIVES:
+            if body.phase is Phase.ARRIVES:
                 return
-            if body.life in {Life.LEFT, Life.REMNANT}:
+            if body.phase in {Phase.LEFT, Phase.REMNANT}:
                 if body.status is not None:
                     self._take_leave(body)
                     return
@@ -434,7 +436,7 @@ class Bodies:
                 break
         self._client_of(body).forget(body.job)
         self._stand_ins.leave(body)
-        body.life, body.kept = Life.OVER, others
+        body.phase, body.kept = Phase.OVER, others
         body.gone.set()
         await self._finish(body)
 
@@ -450,7 +452,7 @@ class Bodies:
         """Clean up after the end of the process that a moved body left here."""
         self._client_of(body).forget(body.job)
         self._stand_ins.leave(body)
-        body.life, body.kept = Life.OVER, False
+        body.phase, body.kept = Phase.OVER, False
         # Other processes here may use the ghost's descriptors.
         if body.is_used:
             self.save(body)
@@ -460,7 +462,7 @@ class Bodies:
 
     async def _finish(self, body: Body) -> None:
         """Forget a body that has ended once no process uses its ghost's descriptors."""
-        if body.life not in {Life.OVER, Life.LINK} or body.is_used or body.id not in self._by_id:
+        if body.phase not in {Phase.OVER, Phase.LINK} or body.is_used or body.id not in self._by_id:
             return
         self._forget(body)
         if body.home and body.kept:
@@ -570,7 +572,7 @@ class Bodies:
 
     async def _lose_home(self, body: Body) -> None:
         """The ghost's node is dead: the terminal has hung up, and the parent is gone."""
-        if body.life is Life.LINK or body.status is not None:
+        if body.phase is Phase.LINK or body.status is not None:
             return
         if body.parent:
             await self._orphan(body)
@@ -646,7 +648,7 @@ class Bodies:
 
     def _is_known(self, body: Body) -> bool:
         """Tell whether the body was started, and its ghost still counts descriptors as used."""
-        return (body.pid != 0 or body.life is Life.LINK) and self._by_id.get(body.id) is body
+        return (body.pid != 0 or body.phase is Phase.LINK) and self._by_id.get(body.id) is body
 
     async def _close(self, body: Body, fds: Sequence[int]) -> None:
         try:
@@ -663,12 +665,12 @@ class Bodies:
 
     async def _ends(self, body: Body) -> bool:
         """Wait briefly; tell whether the report of the body's end covers the closes."""
-        if body.life in {Life.HERE, Life.ARRIVES}:
+        if body.phase in {Phase.HERE, Phase.ARRIVES}:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSES_S):
                     await body.ended.wait()
                     await self._closed.wait_for(lambda: not body.is_used)
-                    return body.life is Life.HERE
+                    return body.phase is Phase.HERE
         return False
 
 

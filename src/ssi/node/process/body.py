@@ -10,7 +10,7 @@ import enum
 from ssi.common.wire import Message
 
 
-class Life(enum.StrEnum):
+class Phase(enum.StrEnum):
     """The stage of a body's life cycle."""
 
     HERE = "here"
@@ -36,7 +36,7 @@ class Body:
     """The ghost's node."""
     serial: int
     """The body's number on this node. A handle is this number and a descriptor's number."""
-    life: Life = Life.HERE
+    phase: Phase = Phase.HERE
     pid: int = 0
     """0 until the body is started."""
     begun: int = 0
@@ -71,7 +71,7 @@ class Body:
     @property
     def runs(self) -> bool:
         """Whether the body runs here."""
-        return self.life is Life.HERE and self.pid != 0 and self.status is None
+        return self.phase is Phase.HERE and self.pid != 0 and self.status is None
 
     @property
     def is_used(self) -> bool:
@@ -88,10 +88,10 @@ class Body:
         """Read a saved body; raises ValueError, KeyError, TypeError."""
         fields = {name: saved[name] for name in _SAVED}
         handles, twins = dict(saved["handles"]), dict(saved["twins"])
-        return cls(**{**fields, "life": Life(saved["life"])}, handles=handles, twins=twins)
+        return cls(**{**fields, "phase": Phase(saved["phase"])}, handles=handles, twins=twins)
 
 
 _SAVED = [
-    "id", "home", "serial", "life", "pid", "begun", "parent", "tty", "pinned", "devices",
+    "id", "home", "serial", "phase", "pid", "begun", "parent", "tty", "pinned", "devices",
     "foreground", "status", "job", "kept",
 ]  # fmt: skip

@@ -27,7 +27,7 @@ from ssi.node.asking import Asking
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
 from ssi.node.launcher import wait_freed
-from ssi.node.process import ends
+from ssi.node.process import exits
 from ssi.node.process.caller import MAX_PID, Pid, Uid, read_caller
 from ssi.node.process.ghost import Ghost, Kind
 from ssi.node.process.ghosts import CONTINUED
@@ -253,7 +253,7 @@ class Family:
             self._tasks.spawn(self.tell_lost(ghost.pid, ghost.node))
 
     async def _await_reaped(self, ghost: Ghost) -> None:
-        await ends.wait_reaped(ghost.pid)
+        await exits.wait_reaped(ghost.pid)
         if self._ghosts.find(ghost.pid) is ghost:
             await self._tell_reaped(ghost.below, ghost.parent, ghost.pid)
             self._ghosts.forget(ghost)

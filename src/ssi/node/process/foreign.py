@@ -145,7 +145,7 @@ class Foreign:
                 # An ended process is a zombie until reaped, and a zombie accepts signals.
                 gone = there["error"] == errno.ESRCH
                 return TAKEN if gone and call.name == "signal" else there
-            if self._places.is_placeholder(pid):
+            if self._places.only_holds_pid(pid):
                 return NOBODY
             return {**await answer(call), "node": self._places.node}
 
@@ -183,7 +183,7 @@ class Foreign:
             return True
         # Only arriving bodies, ghosts and stand-ins are local processes whose PID leads elsewhere.
         arriving = self._places.is_arriving(pid)
-        if (arriving or self._places.is_placeholder(pid)) and pid == read_caller(call.thread).pid:
+        if (arriving or self._places.only_holds_pid(pid)) and pid == read_caller(call.thread).pid:
             return True
         # A restarted ssid does not know which process CRIU is restoring.
         return is_restorer(call.thread)
@@ -296,7 +296,7 @@ class Foreign:
         sending = load_sending(call.body)
         session = wire.get_int(call.body, "session", 0, MAX_PID)
         members = list_group(sending.pid)
-        real = [pid for pid in members if not self._places.is_placeholder(pid)]
+        real = [pid for pid in members if not self._places.only_holds_pid(pid)]
         if sending.number == signal.SIGCONT:
             self._places.ghosts.wake(pid for pid in members if session_of(pid) == session)
         answers = [self._once(call, lambda: _send_to(real, sending, session))]
@@ -337,7 +337,7 @@ class Foreign:
         spared = {caller, self._launcher.pid}
         return [
             pid for pid in list_people()
-            if pid not in spared and not self._places.is_placeholder(pid)
+            if pid not in spared and not self._places.only_holds_pid(pid)
         ]  # fmt: skip
 
     # -- questions -------------------------------------------------------------------------------

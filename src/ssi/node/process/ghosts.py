@@ -33,7 +33,7 @@ from ssi.node.ics.ics import Ics
 from ssi.node.launcher import Launcher, Program
 from ssi.node.local import Output, Request
 from ssi.node.porter.porter import Porter
-from ssi.node.process import ends
+from ssi.node.process import exits
 from ssi.node.process.caller import MAX_PID, MAX_UID, read_caller
 from ssi.node.process.ghost import (
     PROGRAM,
@@ -366,7 +366,7 @@ class Ghosts:
 
     async def _await_reaped(self, pid: int) -> None:
         """Hide a killed ghost until it is gone: its PID is that of a process on another node."""
-        await ends.wait_reaped(pid)
+        await exits.wait_reaped(pid)
         self._killed.discard(pid)
 
     def lose(self, ghost: Ghost) -> None:

@@ -187,7 +187,7 @@ class Pidfds:
         return {}
 
     def _stands_for_itself(self, pid: int) -> bool:
-        return self._places.is_ghost(pid) or not self._places.is_placeholder(pid)
+        return self._places.is_ghost(pid) or not self._places.only_holds_pid(pid)
 
 
 def _unpack(handle: int) -> tuple[int, int]:

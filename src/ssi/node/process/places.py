@@ -51,7 +51,7 @@ class Places:
         """Tell whether `pid` is being restored here, and may still run on the source."""
         return any(body.pid == pid for body in self.bodies.arriving)
 
-    def is_placeholder(self, pid: int) -> bool:
+    def only_holds_pid(self, pid: int) -> bool:
         """Tell whether a process of this node only stands for a process elsewhere."""
         return pid in self.stand_ins or self.ghosts.find(pid) is not None
 

@@ -44,7 +44,7 @@ class Service:
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Holder:
+class Claim:
     """A node that runs a service, or is about to start or to stop it; `boot` is the boot ID."""
 
     service: str
@@ -60,7 +60,7 @@ class Services:
     """All services, in the order in which they are started."""
 
     installed: tuple[Service, ...] = ()
-    holders: frozenset[Holder] = frozenset()
+    holders: frozenset[Claim] = frozenset()
 
     def apply(self, message: Message, view: View) -> Services:
         """Return the services after an operation, or raise ProtocolError."""
@@ -70,10 +70,10 @@ class Services:
                 installed = wire.get(message, "installed", tuple[Service, ...])
                 return dataclasses.replace(self, installed=installed)
             case "hold":
-                living = frozenset(holder for holder in self.holders if _lives(holder, view))
-                return dataclasses.replace(self, holders=living | {wire.load(Holder, message)})
+                living = frozenset(claim for claim in self.holders if _lives(claim, view))
+                return dataclasses.replace(self, holders=living | {wire.load(Claim, message)})
             case "release":
-                gone = wire.load(Holder, message)
+                gone = wire.load(Claim, message)
                 return dataclasses.replace(self, holders=self.holders - {gone})
             case _:
                 raise ProtocolError(f"unknown operation {operation!r:.40}")
@@ -81,11 +81,11 @@ class Services:
 
 def are_held(services: Services, view: View) -> bool:
     """Tell whether a living node has a service, or is about to start or to end one."""
-    return any(_lives(holder, view) for holder in services.holders)
+    return any(_lives(claim, view) for claim in services.holders)
 
 
-def _lives(holder: Holder, view: View) -> bool:
-    return holder.node in view.alive and view.boot_of(holder.node) == holder.boot
+def _lives(claim: Claim, view: View) -> bool:
+    return claim.node in view.alive and view.boot_of(claim.node) == claim.boot
 
 
 def find_line(lines: Iterable[Entry], name: str) -> Entry | None:
@@ -116,7 +116,7 @@ def place_services(lines: Iterable[Entry], installed: Iterable[Service]) -> list
 def is_free(services: Services, entry: Entry, view: View) -> bool:
     """Tell whether each living node that holds the service of `entry` is still meant to run it."""
     return all(
-        entry.is_for(holder.node, view.init_node)
-        for holder in services.holders
-        if holder.service == entry.command and _lives(holder, view)
+        entry.is_for(claim.node, view.init_node)
+        for claim in services.holders
+        if claim.service == entry.command and _lives(claim, view)
     )

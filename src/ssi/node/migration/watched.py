@@ -32,7 +32,7 @@ class Fate(enum.Enum):
     GONE = "gone"
 
 
-class Holder:
+class Watched:
     """A process whose end ssid watches for, whether or not the process is a child of ssid."""
 
     def __init__(self, pid: int) -> None:
@@ -49,7 +49,7 @@ class Holder:
             asyncio.get_running_loop().add_reader(self._fd, self.close)
 
     @classmethod
-    def find(cls, pid: int, begun: int) -> Holder:
+    def find(cls, pid: int, begun: int) -> Watched:
         """Return a process that an earlier ssid watched; a reused PID counts as ended."""
         one = cls(pid)
         if one.begun != begun:
@@ -69,9 +69,9 @@ class Holder:
         self.ended.set()
 
     def check(self) -> None:
-        """Raise HolderKilled if the process has ended, even this very moment."""
+        """Raise CriuKilled if the process has ended, even this very moment."""
         if self._fd < 0 or select.select([self._fd], [], [], 0)[0]:
-            raise HolderKilled
+            raise CriuKilled
 
     def take(self, fd: int) -> int:
         """Return a duplicate of a descriptor of the process; raises OSError."""
@@ -137,7 +137,7 @@ def find_fate(pid: int, begun: int) -> Fate:
     return Fate.GHOST if program.endswith(GHOST) else Fate.RUNS
 
 
-class HolderKilled(CannotMove):
+class CriuKilled(CannotMove):
     """CRIU has ended without an order from ssid: the process goes on."""
 
     def __init__(self) -> None:

@@ -17,8 +17,8 @@ RANGE = Path("/proc/sys/kernel/ipc_range")
 """image/kernel/patches/ipc-range.patch"""
 
 RANGE_SHIFT, RANGES = 14, 1024
-LIVES = 8
-"""A node gives identifiers from one range in each boot: `node * LIVES` plus less than LIVES."""
+BOOTS = 8
+"""A node gives identifiers from one range in each boot: `node * BOOTS` plus less than BOOTS."""
 
 MAX_ID = 2**31 - 1
 
@@ -50,13 +50,13 @@ def claim_range(cluster: Cluster) -> None:
         moved = Homes(cluster, Table.MOVED).all
         used |= {range_of(int(name.partition("-")[2])) for name in moved}
         first = zlib.crc32(cluster.boot.encode())
-        lives = [cluster.node * LIVES + (first + n) % LIVES for n in range(LIVES)]
+        lives = [cluster.node * BOOTS + (first + n) % BOOTS for n in range(BOOTS)]
         own = next((life for life in lives if life not in used), lives[0])
         RANGE.write_text(f"{own}\n")
     ranges.propose("claim", str(own))
 
 
-class Places(Homes):
+class IpcHomes(Homes):
     """The homes of objects: by name for a moved object, by range for all others."""
 
     def __init__(self, cluster: Cluster) -> None:

@@ -21,7 +21,7 @@ gate's connections."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Places:
+class Endpoints:
     """Addresses and ports of all nodes' daemons."""
 
     address: Callable[[int], str] = node_address

@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
-from ssi.node.migration import holder
-from ssi.node.migration.holder import Fate, Holder, find_fate, spent, wait_first
+from ssi.node.migration import watched
 from ssi.node.migration.locks import end_takers, list_takers
+from ssi.node.migration.watched import Fate, Watched, find_fate, spent, wait_first
 from ssi.node.processes import start_of
 from support.children import running
 from support.clusters import wait_until
@@ -76,10 +76,10 @@ def test_nothing_is_left_that_criu_has_forked(tmp_path: Path) -> None:
 def test_its_end_is_heard(sleeper: subprocess.Popen[bytes]) -> None:
     async def run() -> None:
         before = set(os.listdir("/proc/self/fd"))
-        one = Holder(sleeper.pid)
+        one = Watched(sleeper.pid)
         assert one.begun == start_of(sleeper.pid)
         assert not one.ended.is_set()
-        assert Holder.find(sleeper.pid, one.begun + 1).ended.is_set()
+        assert Watched.find(sleeper.pid, one.begun + 1).ended.is_set()
         one.kill()
         await one.wait_end()
         assert sleeper.wait() == -signal.SIGKILL
@@ -92,17 +92,17 @@ def test_its_end_is_heard(sleeper: subprocess.Popen[bytes]) -> None:
 def test_who_makes_no_progress_is_killed(
     sleeper: subprocess.Popen[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(holder, "STILL_S", 0.01)
+    monkeypatch.setattr(watched, "STILL_S", 0.01)
 
     async def run() -> None:
-        await Holder(sleeper.pid).wait_end()
+        await Watched(sleeper.pid).wait_end()
         assert sleeper.wait() == -signal.SIGKILL
 
     play(run())
 
 
 def test_who_makes_progress_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(holder, "STILL_S", 0.01)
+    monkeypatch.setattr(watched, "STILL_S", 0.01)
 
     async def run() -> None:
         event, looks = asyncio.Event(), iter(range(20))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Places in /devfs: their numbers and attributes."""
+"""Inodes in /devfs: their numbers and attributes."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class Look:
         return look
 
 
-class Places:
+class Inodes:
     """The kernel's numbers for nodes' paths, including the numbers that an earlier ssid gave.
 
     A negative node stands for that node's /dev as its visitors see it.

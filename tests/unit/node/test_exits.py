@@ -8,7 +8,7 @@ import os
 import signal
 import subprocess
 
-from ssi.node.process.ends import read_zombie, wait_reaped, wait_status
+from ssi.node.process.exits import read_zombie, wait_reaped, wait_status
 from support.parents import parent
 
 WITHIN_S = 30.0

@@ -21,17 +21,17 @@ STUB = "uml-userspace"
 """Name of the processes that run a node's programs for its kernel; they have no command line."""
 
 
-def end_orphans(place: ClusterPlace) -> Iterator[int]:
+def end_strays(place: ClusterPlace) -> Iterator[int]:
     """Kill the leftover processes of the cluster's nodes, and yield each killed process group.
 
     The caller holds the cluster's lock. Raises SsiError if a process does not die.
     """
-    for group in sorted(find_orphans(place)):
+    for group in sorted(find_strays(place)):
         _kill_group(group)
         yield group
 
 
-def find_orphans(place: ClusterPlace) -> set[int]:
+def find_strays(place: ClusterPlace) -> set[int]:
     """Return the living process groups that certainly belong to the cluster's nodes."""
     others = (other for other in list_running() if other != place and is_alive(other))
     taken = {group for other in others for group in _read_groups(other)}
