@@ -21,7 +21,8 @@ from ssi.host.paths import IMAGE, TOP
 
 SERIES = IMAGE / "kernel/series.toml"
 PATCHES = IMAGE / "kernel/patches"
-FUZZ = 3
+FUZZ = 1
+"""With more fuzz, patch puts hunks into wrong functions of a new series."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
