@@ -75,3 +75,8 @@ def test_registers(trio: Cluster) -> None:
 def test_man_shows_the_pages_of_the_cluster(trio: Cluster, page: str) -> None:
     shown = trio.try_run(2, "man", page)
     assert (f"{page} - " in shown.out, shown.err) == (True, "")
+
+
+def test_other_users_of_the_host_cannot_read_the_disks(trio: Cluster) -> None:
+    for name in "root.img", "swap_1", "key":
+        assert not (trio.logs.parent / name).stat().st_mode & 0o077

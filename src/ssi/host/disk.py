@@ -13,6 +13,8 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 
 FICLONE = 0x40049409
+PRIVATE = 0o600
+"""The mode of a cluster's disks."""
 
 
 @contextlib.contextmanager

@@ -25,7 +25,7 @@ from ssi.host.cluster.rundir import make_runtime, remove_runtime
 from ssi.host.cluster.spec import FIRST_ID, LAST_ID, ClusterPlace, ClusterSpec
 from ssi.host.cluster.stopping import END_S, listens, wait_unlocked
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import copy_disk, explain_full_disk, lock_disk
+from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk, lock_disk
 from ssi.host.paths import TOP, failed_boot_dir
 
 GFS2_SUPERBLOCK = 64 * 1024
@@ -183,6 +183,7 @@ def _claimed_root(place: ClusterPlace) -> Iterator[int]:
             hint=f"`fuser -v {place.root}` shows the process",
         )
     try:
+        os.fchmod(fd, PRIVATE)
         yield fd
     finally:
         os.close(fd)

@@ -25,7 +25,7 @@ from ssi.host.cluster.processors import Processors
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.cluster.room import explain_room
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
-from ssi.host.disk import make_blank
+from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.faults import Faults
 from ssi.host.net.published import CLUSTER, Published, parse_published
 from ssi.host.net.switch import PortKind, Switch
@@ -192,6 +192,7 @@ class Supervisor:
         """Start the kernel of `node`; return when it runs."""
         await self._wait_noticed(node, within_s)
         make_blank(self.place.swap(node), self.spec.swap_mib << 20)
+        self.place.swap(node).chmod(PRIVATE)
         for log in (self.place.console_log(node), self.place.uml_log(node)):
             log.unlink(missing_ok=True)
         self._runs += 1
