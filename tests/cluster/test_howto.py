@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shutil
 import subprocess
+import urllib.request
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -149,7 +151,7 @@ class Reader:
             assert step.command.startswith(LOOKS), self._explain(step, printed)
             wait_until(look_again, self._explain(step, printed))
         elif step.command not in {*PLAYS, *TELLS}:
-            assert status == "0", f"{PAGE}:{step.line}: status {status}: {printed}"
+            assert status == "0", f"line {step.line}: status {status}: {printed}"
 
     def finish_all(self) -> None:
         """Wait for the end of all commands."""
@@ -168,7 +170,7 @@ class Reader:
         return not wanted or self.numbers.match_all(wanted, lines, alone=step.command not in PLAYS)
 
     def _explain(self, step: Step, printed: str) -> str:
-        return f"{PAGE}:{step.line}: {step.command!r} printed {printed!r}, not {step.printed}"
+        return f"line {step.line}: {step.command!r} printed {printed!r}, not {step.printed}"
 
     def close(self) -> None:
         """Close all windows."""
@@ -307,13 +309,13 @@ def read_sections() -> dict[str, list[Step]]:
 SECTIONS = read_sections()
 
 
-@pytest.fixture(scope="module")
-def reader(person: Person, images: Images) -> Iterator[Reader]:
+@contextlib.contextmanager
+def reading(person: Person, images: Images, name: str) -> Iterator[Reader]:
     """A reader who has built all images, with a private kernel and ramdisk in ~/my.
 
     The reader's home is apart from that of the other tests: only the page's cluster runs there.
     """
-    home = person.home / "reader"
+    home = person.home / name
     ssi = Ssi(Person(home, person.top, person.uid), images)
     make_home(ssi.person)
     for folder in ("my", "project"):
@@ -332,6 +334,29 @@ def reader(person: Person, images: Images) -> Iterator[Reader]:
         for cluster in ssi.json("ls"):
             ssi("stop", str(cluster["id"]))
         ssi("clean", "--kept")
+
+
+@pytest.fixture(scope="module")
+def reader(person: Person, images: Images) -> Iterator[Reader]:
+    with reading(person, images, "reader") as reader:
+        yield reader
+
+
+@pytest.mark.slow
+def test_everyday_tasks_work_as_printed(person: Person, images: Images) -> None:
+    with reading(person, images, "everyday") as reader:
+        (reader.ssi.person.home / "project/Makefile").write_text("done:\n\ttouch done\n")
+        reader.has_new_root = True
+        reader.type(Step("", 0, HOST, "cd"))
+        *steps, stop = read_steps(TOP / "docs/everyday.md")
+        for step in steps:
+            if step.command == "apt-get update":
+                install_packages(reader.cluster)  # for this machine's proxy settings
+            reader.type(step)
+        with urllib.request.urlopen("http://127.0.0.1:8080", timeout=30) as page:
+            assert b"nginx" in page.read()
+        assert reader.has("/root/project/done")
+        reader.type(stop)
 
 
 @pytest.mark.parametrize("section", SECTIONS)
