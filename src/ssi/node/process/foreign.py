@@ -109,7 +109,7 @@ class Foreign:
         node = self._places.find(pid)
         if self._asking.is_alive(node):
             with contextlib.suppress(NodeLost):
-                return await self._asking.ask(node, name, body)
+                return await self._ask_started(node, pid, name, body)
         answer = NOBODY
         for one in sorted(self._cluster.known.view.alive) if self._cluster.known else []:
             with contextlib.suppress(NodeLost):
@@ -139,7 +139,7 @@ class Foreign:
                 return NOBODY
             if node != self._places.node and self._places.is_ghost(pid):
                 try:
-                    there = await self._ask_body(node, pid, call)
+                    there = await self._ask_started(node, pid, call.name, call.body)
                 except NodeLost:
                     there = NOBODY
                 # An ended process is a zombie until reaped, and a zombie accepts signals.
@@ -151,7 +151,9 @@ class Foreign:
 
         return pass_on
 
-    async def _ask_body(self, node: int, pid: int, call: Call) -> Message:
+    async def _ask_started(
+        self, node: int, pid: int, name: str, body: Mapping[str, object]
+    ) -> Message:
         """Ask the node of a ghost's body; that node may not have started the body yet."""
 
         def has_started() -> bool:
@@ -159,11 +161,11 @@ class Foreign:
             return not (ghost and ghost.starts)
 
         had_started = has_started()
-        answer = await self._asking.ask(node, call.name, call.body)
+        answer = await self._asking.ask(node, name, body)
         if had_started or answer["error"] != errno.ESRCH:
             return answer
         await wait_until(has_started, within_s=STARTS_S)
-        return await self._asking.ask(node, call.name, call.body)
+        return await self._asking.ask(node, name, body)
 
     def _is_another(self, call: Call, pid: int) -> bool:
         """Tell whether the process that is meant has ended, and its PID is another's."""
