@@ -10,18 +10,34 @@ from __future__ import annotations
 import asyncio
 import faulthandler
 import os
+import queue
+import threading
 
 CONSOLE = "/dev/console"
 STILL_S = 20.0
 
 
+def _look(console: int, turns: queue.SimpleQueue[bool], within_s: float) -> None:
+    # Not dump_traceback_later: that reads frames without the GIL and can crash a loop that resumes.
+    while True:
+        try:
+            if not turns.get(timeout=within_s):
+                break
+        except queue.Empty:
+            faulthandler.dump_traceback(console)
+            if not turns.get():
+                break
+    os.close(console)
+
+
 async def watch(path: str = CONSOLE, within_s: float = STILL_S) -> None:
     """Print the tracebacks whenever the loop has not turned for `within_s`; until cancelled."""
     console = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC)
+    turns: queue.SimpleQueue[bool] = queue.SimpleQueue()
+    threading.Thread(target=_look, args=(console, turns, within_s), daemon=True).start()
     try:
         while True:
-            faulthandler.dump_traceback_later(within_s, file=console)
             await asyncio.sleep(within_s / 4)
+            turns.put(True)
     finally:
-        faulthandler.cancel_dump_traceback_later()
-        os.close(console)
+        turns.put(False)
