@@ -16,6 +16,7 @@ import dataclasses
 import errno
 import ipaddress
 import logging
+import math
 import struct
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 
@@ -44,7 +45,7 @@ from ssi.node.waiting import wait_until
 logger = logging.getLogger(__name__)
 
 ACCEPTED_S = 1.0
-"""A process that is about to move may take so long to accept its pending connections."""
+"""A process that is about to move may take so long to accept a pending connection."""
 
 LATE_MS = 10_000
 """Packets that were under way are led on for so long."""
@@ -148,8 +149,13 @@ class Connections:
         def is_empty() -> bool:
             return _count_waiting(pid, ports, *Protocol) == 0
 
-        await wait_until(is_empty, within_s=ACCEPTED_S)
-        return _count_waiting(pid, ports, Protocol.TCP)
+        before = math.inf
+        while True:  # a busy server gets more time for as long as its queue shrinks
+            await wait_until(is_empty, within_s=ACCEPTED_S)
+            waiting = _count_waiting(pid, ports, Protocol.TCP)
+            if not 0 < waiting < before:
+                return waiting
+            before = waiting
 
     def hold(self, move: str, pid: int) -> None:
         """Keep the packets to and from a frozen process; raises OSError.
