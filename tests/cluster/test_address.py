@@ -280,6 +280,7 @@ with open("/var/tmp/talked", "w") as file:
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", [CLUSTER_ADDRESS, IPV6])
 def test_daemons_die(trio: Cluster, at: str) -> None:
     # A command of `ssi exec` ends with the daemon.

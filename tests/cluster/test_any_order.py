@@ -15,6 +15,7 @@ def ring(cluster: Cluster, *nodes: int) -> None:
     wait_until(lambda: cluster.sees_all(*nodes), f"{nodes} are one")
 
 
+@pytest.mark.slow
 def test_any_nodes_in_any_order(ssi: Ssi) -> None:
     with started(ssi, 1) as cluster:
         number = str(cluster.number)

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.marks import slowly
 
 logger = logging.getLogger(__name__)
 
@@ -209,7 +210,7 @@ def check_scripts(chaos: Chaos) -> None:
 
 
 @pytest.mark.parametrize(
-    "kills", [10, pytest.param(100, marks=[pytest.mark.slow, pytest.mark.timeout(3000)])]
+    "kills", [*slowly(10), pytest.param(100, marks=[pytest.mark.slow, pytest.mark.timeout(3000)])]
 )
 def test_chaos(chaos: Chaos, kills: int) -> None:
     torment(chaos, kills)

@@ -41,6 +41,7 @@ def test_a_clock_that_is_set_wrong_is_set_right(trio: Cluster) -> None:
         wait_ahead(trio, node, 0)
 
 
+@pytest.mark.slow
 def test_all_go_by_the_init_node(trio: Cluster) -> None:
     leader = int(trio.nodes()[1]["init_node"])
     trio.run(leader, "date", "-s", "+100 seconds")

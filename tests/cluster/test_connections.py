@@ -282,6 +282,7 @@ def test_nobody_is_refused(trio: Cluster, address: str) -> None:
         assert client.returncode == 0
 
 
+@pytest.mark.slow
 def test_the_director_dies_from_where_it_has_come(trio: Cluster) -> None:
     """One death takes the server's former node, the server's ghost and the director."""
     director = int(next(iter(trio.nodes().values()))["init_node"])

@@ -155,6 +155,7 @@ def test_what_is_printed_fast_arrives_whole(shell: Terminal) -> None:
     assert shell.run("seq 20000").split() == [str(number) for number in range(1, 20001)]
 
 
+@pytest.mark.slow
 def test_the_console_is_quiet_while_others_come_and_go(shell: Terminal, duo: Cluster) -> None:
     log = duo.logs / "node1.console"
     shell.run("true")

@@ -26,7 +26,7 @@ from support.marks import slowly
 from support.terminal import attached
 
 
-@pytest.mark.parametrize("count", [3, *slowly(20)])
+@pytest.mark.parametrize("count", [1, *slowly(20)])
 def test_crashes_and_rejoins_in_a_row(trio: Cluster, count: int) -> None:
     chance = random.Random(2002)
     for number in range(count):
@@ -64,6 +64,7 @@ def test_the_last_one_goes_on(ssi: Ssi) -> None:
         assert cluster.run(1, "tail", "-n1", "/root/who") == "2 is gone\n"
 
 
+@pytest.mark.slow
 def test_two_at_once(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "echo before >/root/two; sync /root/two")
     trio.crash(1, 2)
@@ -83,7 +84,7 @@ def test_a_stopped_node_is_dead_and_stays_dead(trio: Cluster) -> None:
     trio.run(1, "rm", "/root/hang")
 
 
-@pytest.mark.parametrize("survivors", [(), (2,)])
+@pytest.mark.parametrize("survivors", [(), *slowly((2,))])
 def test_a_crash_of_all_is_repaired_at_the_next_start(ssi: Ssi, survivors: tuple[int, ...]) -> None:
     with started(ssi, 3) as cluster:
         number = str(cluster.number)
@@ -137,6 +138,7 @@ def test_a_node_whose_root_has_failed_ends(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "echo x >/root/goes-on; sync /root/goes-on; rm /root/goes-on")
 
 
+@pytest.mark.slow
 def test_a_node_whose_daemon_cannot_start_ends(trio: Cluster) -> None:
     """No other program does the daemon's work, and other nodes would wait for answers for ever."""
     run_in_ramdisk(trio, 2, f"{FIND_DAEMON} mv /usr/lib/ssi /usr/lib/gone; kill -9 $daemon")
@@ -164,6 +166,7 @@ done
 """
 
 
+@pytest.mark.slow
 def test_a_death_is_confirmed_without_the_daemons(trio: Cluster) -> None:
     """The fence agent waits for no daemon, as daemons may wait for the root."""
     trio.run(1, "sh", "-c", 'setsid sh -c "$0" </dev/null >/dev/null 2>&1 &', GOES_ON)
@@ -197,6 +200,7 @@ IN_TIME = "mv /sbin/fence_ssi.now /sbin/fence_ssi"
 WRITE = "echo x >/root/twice; sync /root/twice"
 
 
+@pytest.mark.slow
 def test_a_victim_is_a_member_again_before_it_is_dead(trio: Cluster) -> None:
     """The victim is lost twice: when it hangs and when it is killed. Other nodes may die, too."""
     for node in (1, 2):

@@ -11,6 +11,7 @@ import pytest
 
 from ssi.host.paths import IMAGE
 from support.clusters import Cluster, Ssi, started
+from support.marks import slowly
 from support.terminal import PASSWORD, Terminal, attached
 
 PROMPT = r"root@node1:[^ ]*# "
@@ -74,7 +75,7 @@ class Demo:
         assert records == [ALPHABET[i % len(ALPHABET)] for i in range(len(records))]
 
 
-@pytest.mark.parametrize("command", ["./dbdemo", "./dbdemo.py"])
+@pytest.mark.parametrize("command", ["./dbdemo", *slowly("./dbdemo.py")])
 def test_the_demo_of_2002(shells: tuple[Terminal, Terminal], command: str) -> None:
     one, three = shells
     demo = Demo(one, command)

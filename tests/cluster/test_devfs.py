@@ -311,6 +311,7 @@ def test_a_terminal_made_from_afar(trio: Cluster) -> None:
         assert actor.do("read", slave, 100) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [1, 2])
 def test_a_daemon_is_killed(trio: Cluster, loop: str, killed: int) -> None:
     with acting(trio, 2, 1, via=3) as [there, here]:

@@ -10,14 +10,11 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import make_home
+from support.marks import slowly
 from support.person import Person
 
 SCRIPTS = sorted(path for path in TOP.glob("examples/*.py") if os.access(path, os.X_OK))
-EXAMPLES = [
-    # Examples that install Debian's packages in the cluster take minutes.
-    pytest.param(path.name, marks=[pytest.mark.slow] if "install(" in path.read_text() else [])
-    for path in SCRIPTS
-]
+EXAMPLES = ["demo.py", *slowly(*(path.name for path in SCRIPTS if path.name != "demo.py"))]
 WITHIN_S = 400
 """An example takes two minutes at most on a machine that does nothing else."""
 

@@ -165,6 +165,7 @@ else:
 """
 
 
+@pytest.mark.slow
 def test_a_parent_moves_while_much_begins_and_ends(trio: Cluster) -> None:
     """The child's placeholder, and nothing else, is gone each time before the parent returns."""
     trio.python(1, MOVES_IN_A_STORM)

@@ -51,6 +51,7 @@ def test_exit_statuses_are_those_of_onnode(busy: Cluster) -> None:
     assert "usage: fast [-h] [-p] CMD [ARG...]" in busy.run(1, "fast", "--help")
 
 
+@pytest.mark.slow
 def test_a_silent_node_is_skipped(busy: Cluster) -> None:
     stopped = stop_daemon(busy, 3, 12)  # a node's last load counts for 5.4 s
     wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", within_s=12)

@@ -15,7 +15,6 @@ import pytest
 
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.fifos import Actor, Refused, acting, connect
-from support.marks import slowly
 
 _numbers = itertools.count(1)
 SEED = 6
@@ -97,6 +96,7 @@ def test_the_readers_node_dies(trio: Cluster, fifo: str, home: str) -> None:
         assert is_broken(writer, writing)
 
 
+@pytest.mark.slow
 def test_a_third_node_has_the_pipe_and_dies(trio: Cluster, fifo: str) -> None:
     with acting(trio, 1, 2, 3) as [reader, writer, home]:
         home_at(home, fifo)
@@ -117,6 +117,7 @@ def test_a_third_node_has_the_pipe_and_dies(trio: Cluster, fifo: str) -> None:
         assert waiting.result() == ""
 
 
+@pytest.mark.slow
 def test_an_open_waits_on_when_the_pipe_dies(trio: Cluster, fifo: str) -> None:
     with acting(trio, 1, 2, 3) as [one, two, home]:
         home.read(fifo).wait_blocked()
@@ -130,6 +131,7 @@ def test_an_open_waits_on_when_the_pipe_dies(trio: Cluster, fifo: str) -> None:
         assert one.do("read", reading, 100) == "hello"
 
 
+@pytest.mark.slow
 def test_a_reader_dies_with_its_node(trio: Cluster, fifo: str) -> None:
     """The reader dies while it waits for data, and consumes none."""
     with acting(trio, 1, 2, 3) as [writer, stayer, leaver]:
@@ -145,7 +147,8 @@ def test_a_reader_dies_with_its_node(trio: Cluster, fifo: str) -> None:
         assert stayer.do("read", staying, 100) == ""
 
 
-@pytest.mark.parametrize("victims", [*slowly((1,), (2,)), (1, 2)], ids=str)
+@pytest.mark.slow
+@pytest.mark.parametrize("victims", [(1,), (2,), (1, 2)], ids=str)
 def test_daemons_are_killed_in_every_phase(
     trio: Cluster, fifo: str, victims: tuple[int, ...]
 ) -> None:

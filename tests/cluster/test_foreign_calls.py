@@ -332,6 +332,7 @@ print("ended" if poll.poll(60000) else "lives", flush=True)
 """
 
 
+@pytest.mark.slow
 def test_a_descriptor_outlives_daemons(trio: Cluster, alices: Target) -> None:
     script = 'setsid python3 -c "$0" "$1" >/root/holder 2>&1 </dev/null & echo $!'
     holder = trio.run(1, "sh", "-c", script, DETACHED, str(alices.pid)).strip()

@@ -221,6 +221,7 @@ def test_from_the_host(trio: Cluster, sleeper: str) -> None:
     assert trio.ssi.try_("migrate", "-c", number, "x", sleeper).status == 2
 
 
+@pytest.mark.slow
 def test_a_new_daemon_knows_the_files(trio: Cluster, sleeper: str) -> None:
     kill_daemon(trio, 1)
     assert goto(trio, 1, sleeper, 2) == Result(0, "", "")

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from support.clusters import Cluster, Ssi, started, wait_until
+from support.marks import slowly
 
 NUMBER = 10777
 INTERRUPTED = 130
@@ -85,7 +86,7 @@ MOMENTS: dict[str, Callable[[Starting], object]] = {
 }
 
 
-@pytest.mark.parametrize("moment", MOMENTS)
+@pytest.mark.parametrize("moment", [*list(MOMENTS)[::2], *slowly(*list(MOMENTS)[1::2])])
 def test_ctrl_c_leaves_nothing(ssi: Ssi, moment: str) -> None:
     starting = Starting(ssi)
     starting.wait_for(MOMENTS[moment])

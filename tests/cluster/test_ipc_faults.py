@@ -11,7 +11,6 @@ import pytest
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
-from support.marks import slowly
 
 _keys = itertools.count(0x6610)
 GETVAL, GETNCNT = 12, 14
@@ -45,7 +44,8 @@ def refused(action: Callable[[], object]) -> str:
     return str(caught.value)
 
 
-@pytest.mark.parametrize("victims", [*slowly((1,), (2,)), (1, 2)], ids=str)
+@pytest.mark.slow
+@pytest.mark.parametrize("victims", [(1,), (2,), (1, 2)], ids=str)
 def test_daemons_are_killed_in_every_phase(
     trio: Cluster, key: int, victims: tuple[int, ...]
 ) -> None:
@@ -159,6 +159,7 @@ def test_the_semaphores_node_dies(trio: Cluster, key: int) -> None:
         two.do("rmid", SEMAPHORES, given)
 
 
+@pytest.mark.slow
 def test_one_home_after_the_other_dies(trio: Cluster, key: int) -> None:
     with using(trio, 3) as [third]:
         with using(trio, 1, 2) as [first, second]:
@@ -183,6 +184,7 @@ def test_one_home_after_the_other_dies(trio: Cluster, key: int) -> None:
             back.do("rmid", QUEUE, queue)
 
 
+@pytest.mark.slow
 def test_a_users_node_dies(trio: Cluster, key: int) -> None:
     with using(trio, 1, 2, 3) as [home, one, two]:
         queue, given = home.do("msgget", key), home.do("semget", key, 1)

@@ -134,6 +134,7 @@ def test_its_node_dies(trio: Cluster, role: str) -> None:
     assert slot(trio, "one")["errors"] == 0
 
 
+@pytest.mark.slow
 def test_daemons_die_and_nothing_is_started_twice(trio: Cluster) -> None:
     for node in (1, 2, 3):
         register(trio, f"on{node}", "-F", str(node))
@@ -158,6 +159,7 @@ done
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["init node", "other"])
 def test_the_registering_node_dies_in_any_phase(trio: Cluster, role: str) -> None:
     configure(trio, "NAME")

@@ -11,6 +11,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.marks import slowly
 
 PROGRAM = TOP / "tests/programs/lazy.py"
 MIB = 64
@@ -71,7 +72,7 @@ def is_missing(cluster: Cluster, node: int, pid: str) -> bool:
     "what",
     [
         "read", "write", "threads", "several", "protect", "fork", "remap", "signals", "calls",
-        "start", "scattered",
+        "start", *slowly("scattered"),
     ],
 )  # fmt: skip
 def test_all_of_it_is_there(trio: Cluster, what: str) -> None:
@@ -102,6 +103,7 @@ def test_it_runs_while_it_comes(trio: Cluster) -> None:
         assert read_all(process) == ["wait on node2: 0 wrong"]
 
 
+@pytest.mark.slow
 def test_on_and_home_at_once(trio: Cluster) -> None:
     with held(trio, "wait") as (pid, process):
         for node in ("2", "3", "2", "1"):
@@ -153,6 +155,7 @@ wait $!
 """
 
 
+@pytest.mark.slow
 def test_who_has_it_sent_is_killed(trio: Cluster) -> None:
     for _ in range(3):
         with held(trio, "wait", MANY_MIB) as (pid, process):
@@ -171,6 +174,7 @@ def test_who_has_it_sent_is_killed(trio: Cluster) -> None:
     wait_until(lambda: trio.try_run(1, "sh", "-c", script).out == "", "nobody is traced")
 
 
+@pytest.mark.slow
 def test_daemons_are_killed_while_it_comes(trio: Cluster) -> None:
     pid = start_alone(trio, MANY_MIB)
     trio.run(1, "sh", "-c", STOP, pid, "2")
@@ -214,6 +218,7 @@ def test_a_child_has_lost_its_memory(trio: Cluster) -> None:
     wait_until(lambda: trio.try_run(2, *GO_ON).status == 1, "nobody waits for anybody")
 
 
+@pytest.mark.slow
 def test_its_former_node_leaves_when_all_has_come(trio: Cluster) -> None:
     with held(trio, "wait", MANY_MIB) as (pid, process):
         trio.run(1, "migrate", "-w", "2", pid)
@@ -228,6 +233,7 @@ def test_its_former_node_leaves_when_all_has_come(trio: Cluster) -> None:
     trio.restore(1, 2, 3)
 
 
+@pytest.mark.slow
 def test_the_node_with_its_memory_is_lost(trio: Cluster) -> None:
     with held(trio, "wait", MANY_MIB) as (pid, process):
         trio.run(1, "migrate", "-w", "2", pid)

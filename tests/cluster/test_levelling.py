@@ -182,6 +182,7 @@ def test_jobs_of_a_loop_begin_on_all_nodes(calm_trio: Cluster) -> None:
     assert set(calm_trio.run(1, "bash-ll", "-c", script).split()) == ALL
 
 
+@pytest.mark.slow
 def test_a_python_pool_uses_all_nodes(calm_trio: Cluster) -> None:
     calm_trio.run(1, "sh", "-c", "cat >/var/tmp/pool.py", given=POOL.encode())
     done = calm_trio.run(1, "bash-ll", "-c", "python3 /var/tmp/pool.py").split()
@@ -247,6 +248,7 @@ def test_a_node_that_leaves_is_emptied(calm_trio: Cluster, by: str) -> None:
         assert "node3 was leaving the cluster" in why(calm_trio, pids[0])
 
 
+@pytest.mark.slow
 def test_a_node_dies_and_a_daemon(calm_trio: Cluster) -> None:
     calm_trio.crash(3)
     kill_daemon(calm_trio, 1)
@@ -273,6 +275,7 @@ def count_moves(cluster: Cluster) -> int:
     return said.count("balance: process")
 
 
+@pytest.mark.slow
 def test_nothing_swings(calm_trio: Cluster) -> None:
     """Four jobs on three nodes, and a short job now and then: no job gains by going back."""
     with burning(calm_trio, 1, 4) as pids:

@@ -126,6 +126,7 @@ def test_shared_ones(trio: Cluster) -> None:
     one.end()
 
 
+@pytest.mark.slow
 def test_nobody_gets_it_meanwhile(trio: Cluster) -> None:
     kinds = ",".join(KINDS)
     # The last two kinds of lock conflict with each other.
@@ -246,6 +247,7 @@ def test_who_waits_for_a_common_flock(trio: Cluster) -> None:
     assert said.split() == ["1", "124", "has", "taken", "free"]
 
 
+@pytest.mark.slow
 def test_a_common_flock_outlives_the_node_of_the_shell(trio: Cluster) -> None:
     body = "flock 9; touch /root/has; exec sleep 1000"
     script = 'setsid onnode 2 setsid sh -c "$0" 9>/root/common </dev/null >/dev/null 2>&1 &'

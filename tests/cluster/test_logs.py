@@ -9,6 +9,8 @@ import subprocess
 from datetime import UTC, datetime
 from typing import Any
 
+import pytest
+
 from support.clusters import Cluster, Ssi, started, wait_until
 
 
@@ -94,6 +96,7 @@ def test_a_daemon_that_says_too_much_is_cut(trio: Cluster) -> None:
     trio.run(2, "true")
 
 
+@pytest.mark.slow
 def test_the_logs_of_a_stopped_cluster(ssi: Ssi) -> None:
     with started(ssi, 1) as cluster:
         ssi("stop", str(cluster.number))

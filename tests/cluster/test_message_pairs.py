@@ -222,6 +222,7 @@ FAULTS = (
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_no_message_is_lost_with_a_daemon(trio: Cluster) -> None:
     """Both ends move while daemons and CRIU are killed: away, on, home, in turn."""

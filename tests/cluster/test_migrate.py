@@ -255,6 +255,7 @@ def test_what_it_has_open_is_removed_and_renamed_on_another_node(trio: Cluster) 
 LOOK = "while [ -e /root/looking ]; do /bin/true; ls -l /proc >/dev/null; ps -ef >/dev/null; done"
 
 
+@pytest.mark.slow
 def test_everybody_looks_at_proc_meanwhile(trio: Cluster) -> None:
     """The daemon that is asked reports the processes that have just ended, started or moved."""
     trio.run(1, "touch", "/root/looking")

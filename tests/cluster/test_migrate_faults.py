@@ -25,7 +25,6 @@ NODES = (1, 2, 3)
 STAYS, MOVES, ENDS = "stays", "moves", "ends"
 
 KINDS = ["daemon", "criu", "connections"]
-"""`make test` has each of them die at every point once, and `make check-slow` with all programs."""
 
 WAYS = {"away": (1, 2), "on": (2, 3), "home": (2, 1)}
 
@@ -140,8 +139,9 @@ def check_settled(cluster: Cluster) -> None:
     wait_until(lambda: not list_left(cluster), f"{list_left(cluster)} are gone")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", [*slowly("", "criu"), "cut"], ids=KINDS)
+@pytest.mark.parametrize("kind", ["", "criu", "cut"], ids=KINDS)
 def test_something_dies(trio: Cluster, kind: str) -> None:
     check_moves(trio, kind)
 
@@ -152,16 +152,27 @@ def test_something_dies_and_memory_follows(trio: Cluster, kind: str) -> None:
     check_moves(trio, kind, "heavy")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", ["", "criu", *slowly("cut")], ids=KINDS)
+@pytest.mark.parametrize("kind", ["", "criu", "cut"], ids=KINDS)
 def test_something_dies_and_it_talks_by_tcp(trio: Cluster, kind: str) -> None:
     """No data from the process is lost, and its peer sees its end."""
     check_moves(trio, kind, "connected")
 
 
+@pytest.mark.parametrize("kind", ["", "criu", "cut"], ids=KINDS)
+def test_something_dies_around_the_decision(trio: Cluster, kind: str) -> None:
+    points = {"departure-dumped", "departure-committed", "arrival-ready"}
+    cases = [case for case in list_cases(kind) if case.way == "on" and case.point in points]
+    check_cases(trio, cases, "connected")
+
+
 def check_moves(trio: Cluster, kind: str, *words: str) -> None:
     """Make all moves in which something of that kind dies."""
-    cases = list_cases(kind)
+    check_cases(trio, list_cases(kind), *words)
+
+
+def check_cases(trio: Cluster, cases: list[Case], *words: str) -> None:
     start_moves(trio, *words, orders=[case.order for case in cases])
     wait_until(lambda: has_ended(read_moves(trio)), "all is done", within_s=800)
     said = read_moves(trio)
@@ -273,12 +284,8 @@ DEATHS = [
 """Which node dies at a point of the daemon's there (of the source's, for the home), and what comes
 of the process. What ends with the node that it came from ends with its parent."""
 
-OFTEN = {
-    ("away", "arrival-ended", TARGET), ("away", "departure-ready", SOURCE),
-    ("on", "departure-ready", SOURCE), ("on", "departure-ready", HOME),
-    ("home", "departure-ready", SOURCE), ("home", "arrival-restoring", TARGET),
-}  # fmt: skip
-"""The rest takes its time."""
+OFTEN = {("away", "departure-ready", SOURCE), ("home", "arrival-restoring", TARGET)}
+"""`make check-slow` has the other deaths."""
 
 
 def list_deaths() -> list[object]:
@@ -314,6 +321,7 @@ def test_a_node_dies(trio: Cluster, way: str, point: str, who: str, outcome: str
     check_settled(trio)
 
 
+@pytest.mark.slow
 def test_the_node_it_came_from_is_lost(trio: Cluster) -> None:
     counter = Counter(trio, 3)
     trio.run(1, "migrate", "2", counter.pid)

@@ -39,6 +39,7 @@ def roomy(ssi: Ssi) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.slow
 def test_makes_the_same(roomy: Cluster, images: Images) -> None:
     version = roomy.run(1, "uname", "-r").strip()
     try:

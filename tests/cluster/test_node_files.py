@@ -181,6 +181,7 @@ def test_a_node_begins_with_an_empty_run(trio: Cluster) -> None:
     assert "node3" in former
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_a_cluster_stops_in_order(ssi: Ssi, nodes: int) -> None:
     with started(ssi, nodes) as cluster:

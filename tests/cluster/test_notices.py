@@ -204,6 +204,7 @@ def test_programs_of_debian(trio: Cluster) -> None:
     assert trio.run(1, "bash", "-c", PROGRAMS) == "job\n"
 
 
+@pytest.mark.slow
 def test_who_cannot_keep_up_is_told(trio: Cluster) -> None:
     watcher = Watcher(trio, 1, OPEN | CLOSE_NOWRITE, FOLDER)
     stopped = stop_daemon(trio, 1, 5)

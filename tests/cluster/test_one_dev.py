@@ -220,6 +220,7 @@ def test_a_process_moves(trio: Cluster) -> None:
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [1, 2])
 def test_a_daemon_is_killed(trio: Cluster, killed: int) -> None:
     with acting(trio, 1, via=3) as [there]:
@@ -244,6 +245,7 @@ def test_a_daemon_is_killed(trio: Cluster, killed: int) -> None:
             visitor.close()
 
 
+@pytest.mark.slow
 def test_its_home_dies(trio: Cluster) -> None:
     with acting(trio, 3) as [there]:
         visitor = Visitor(trio, 3, 2, 1)

@@ -169,6 +169,7 @@ STAYS = """\
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [(1,), (2,), (1, 2, 1)], ids=str)
 def test_what_stays_does_not_mind_a_daemons_death(trio: Cluster, nodes: tuple[int, ...]) -> None:
     trio.run(1, "sh", "-c", 'setsid sh -c "$0" >/dev/null 2>&1 </dev/null &', STAYS)
@@ -300,6 +301,7 @@ def test_a_stand_in_that_does_not_end_holds_nobody_up(trio: Cluster) -> None:
     trio.run(1, "kill", child)
 
 
+@pytest.mark.slow
 def test_who_waits_for_the_start_hears_signals(trio: Cluster) -> None:
     stopped = stop_daemon(trio, 2, 12)
     wait_until(lambda: not answers(trio, 2), "the daemon of node 2 is away")
@@ -394,6 +396,7 @@ def test_a_body_outlives_its_home_and_keeps_its_pid(own: Cluster) -> None:
 COUNT = "i=0; while [ $i -lt 3000 ]; do echo line $i; i=$((i+1)); done"
 
 
+@pytest.mark.slow
 def test_killed_daemons_lose_and_repeat_nothing(own: Cluster) -> None:
     script = (
         f"(onnode 2 sh -c '{COUNT}' | onnode 3 cat | md5sum; echo ${{PIPESTATUS[*]}}) "

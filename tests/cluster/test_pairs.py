@@ -9,7 +9,6 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, set_fault, started, wait_until
-from support.marks import slowly
 from support.pairs import HEAD, SAID, Pair
 
 PROGRAM = TOP / "tests/programs/pairs.py"
@@ -251,8 +250,9 @@ FAULTS = (
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("hop", ["on", *slowly("away", "home")])
+@pytest.mark.parametrize("hop", ["on", "away", "home"])
 def test_no_byte_is_lost_with_a_daemon(trio: Cluster, hop: str) -> None:
     source, target, by = HOPS[hop]
     pair = Pair(trio, "pairs.py")
@@ -267,6 +267,7 @@ def test_no_byte_is_lost_with_a_daemon(trio: Cluster, hop: str) -> None:
     check_whole(pair, by)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_daemons_die_while_bytes_flow(trio: Cluster) -> None:
     pair = Pair(trio, "pairs.py")
@@ -348,6 +349,7 @@ else:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "dies", "file", "lasts"),
     [

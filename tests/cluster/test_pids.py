@@ -5,12 +5,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from support.clusters import Cluster
 from support.programs import install
 
 RANGE = 1 << 15
 
 
+@pytest.mark.slow
 def test_pids_are_of_their_node_however_often_they_begin_again(
     trio: Cluster, tmp_path: Path
 ) -> None:

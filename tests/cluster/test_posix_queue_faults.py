@@ -57,6 +57,7 @@ def refused(action: Callable[[], object]) -> str:
     return str(caught.value)
 
 
+@pytest.mark.slow
 def test_daemons_are_killed_in_every_phase(own: Cluster, name: str) -> None:
     """The queue is on node 1; each call of node 2 waits for the next daemons, and is done once."""
     victims = itertools.cycle([(1,), (2,), (1, 2)])
@@ -95,6 +96,7 @@ def test_daemons_are_killed_in_every_phase(own: Cluster, name: str) -> None:
         other.do("unlink", name)
 
 
+@pytest.mark.slow
 def test_daemons_are_killed_while_it_flows(own: Cluster, name: str) -> None:
     """Each call is done once, whenever the daemons are killed."""
     victims = itertools.cycle([(1,), (2,), (1, 2)])
@@ -170,6 +172,7 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
         assert not [each for each in two.do("list") if each.startswith(name[1:])]
 
 
+@pytest.mark.slow
 def test_who_waits_goes_on(own: Cluster, name: str) -> None:
     """Callers wait for a message, for room, for either by poll, and for a notification."""
     full, empty = name + "full", name + "empty"
@@ -256,6 +259,7 @@ def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
             two.do("unlink", each)
 
 
+@pytest.mark.slow
 def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
     """Node 2 has the queue; the daemon that takes the queue over is killed several times."""
     with using(own, 1, via=3) as [one], using(own, 3) as [third], using(own, 2) as [home]:
@@ -291,6 +295,7 @@ def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
         assert refused(lambda: third.do("open", name)) == "ENOENT"
 
 
+@pytest.mark.slow
 def test_who_uses_it_dies(own: Cluster, name: str) -> None:
     """No process of a dead node takes a message that is sent now.
 

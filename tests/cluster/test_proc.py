@@ -122,6 +122,7 @@ def test_a_process_that_is_not_at_home_is_shown_where_it_runs(trio: Cluster) -> 
     process.wait()
 
 
+@pytest.mark.slow
 def test_start_times_before_the_readers_boot(trio: Cluster, alices: Target) -> None:
     time.sleep(3)
     trio.crash(2)
@@ -277,6 +278,7 @@ def test_processes_end_with_their_node(trio: Cluster, alices: Target) -> None:
         trio.restore(1, 2, 3)
 
 
+@pytest.mark.slow
 def test_a_killed_daemon_is_waited_for(trio: Cluster) -> None:
     # A daemon's commands are lost with the daemon, so this loop is detached.
     script = f"nohup python3 -c '{LOOP}' 8 >/root/loop.log 2>&1 & echo $!"

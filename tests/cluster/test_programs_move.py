@@ -167,10 +167,14 @@ print("moved", *moved.values())
 
 
 @pytest.fixture(scope="module")
+def packages(trio: Cluster) -> None:
+    install_packages(trio, "gcc", "libc6-dev", "make", "python3-numpy", "sqlite3")
+
+
+@pytest.fixture(scope="module")
 def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes with the programs that the root lacks; the password has been changed."""
+    """Three nodes with this file's programs; the password has been changed."""
     with started(ssi, 3, "-m", "512") as cluster:
-        install_packages(cluster, "gcc", "libc6-dev", "make", "python3-numpy", "sqlite3")
         cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
         for name, text in (
             ("matrix.py", NUMPY), ("rounds.pl", PERL), ("Rounds.java", JAVA), ("feed.py", FEED),
@@ -241,6 +245,8 @@ def test_threads_of_c(trio: Cluster, tmp_path: Path) -> None:
     check_rounds(trio, install(trio, "checksum", tmp_path))
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("packages")
 def test_numpy(trio: Cluster) -> None:
     check_rounds(trio, "python3", "/root/matrix.py")
 
@@ -293,6 +299,7 @@ def sum_unmoved(cluster: Cluster) -> str:
     return cluster.run(1, "bash", "-c", script).splitlines()[-1]
 
 
+@pytest.mark.slow
 def test_a_pipeline_as_a_group(trio: Cluster) -> None:
     pipeline = "python3 /root/feed.py | gzip -5 | gzip -dc | python3 /root/sum.py"
     script = f"set -m -o pipefail; {pipeline} & echo group $!; wait $!"
@@ -357,6 +364,8 @@ done
 """
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("packages")
 def test_a_compiler(trio: Cluster) -> None:
     trio.run(1, "python3", "/root/project.py", "/root/one", "1", "1800")
     words = ("env", "-C", "/root/one", "gcc", "-O2", "-c", "f0.c", "-o")
@@ -369,6 +378,7 @@ def test_a_compiler(trio: Cluster) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("packages")
 def test_make_whose_compilers_move(trio: Cluster) -> None:
     trio.run(1, "python3", "/root/project.py", "/root/project", "12", "90")
     count, sums = 0, set()
@@ -385,6 +395,7 @@ def test_make_whose_compilers_move(trio: Cluster) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("packages")
 def test_make_itself(trio: Cluster) -> None:
     """The compilers stay where they are born, and make gets their exit statuses."""
     build = ("make", "-C", "/root/itself", "-s", "-B", "-j4")
@@ -436,6 +447,8 @@ def test_python_typed(trio: Cluster, shell: Terminal) -> None:
 SQLITE = ("sqlite3", "/root/moved.db")
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("packages")
 def test_sqlite_in_a_transaction(trio: Cluster, shell: Terminal) -> None:
     shell.type(" ".join(SQLITE) + "\r")
     shell.expect("sqlite> ")
@@ -512,6 +525,7 @@ def test_a_login_shell_and_its_jobs(trio: Cluster, shell: Terminal) -> None:
         shell.expect(PROMPT)
 
 
+@pytest.mark.slow
 def test_a_job_in_the_foreground_as_a_group(trio: Cluster, shell: Terminal) -> None:
     shell.type("python3 job.py | sed -u s/said/heard/\r")
     shell.expect("begun on node1\r\n")

@@ -10,6 +10,8 @@ import shutil
 import signal
 import subprocess
 
+import pytest
+
 from support.clusters import Cluster, Ssi, started, wait_until
 from support.person import Person
 
@@ -73,6 +75,7 @@ def test_of_three_sides_one_lives(trio: Cluster) -> None:
     trio.run(1, "rm", "/root/split")
 
 
+@pytest.mark.slow
 def test_a_hanging_majority_does_not_outvote_the_one_that_works(trio: Cluster) -> None:
     groups = [str(trio.nodes()[node]["pid"]) for node in (1, 2)]
     for group in groups:
@@ -82,6 +85,7 @@ def test_a_hanging_majority_does_not_outvote_the_one_that_works(trio: Cluster) -
     trio.run(3, "rm", "/root/split")
 
 
+@pytest.mark.slow
 def test_a_founder_that_dies_has_a_successor(ssi: Ssi) -> None:
     with started(ssi, 1) as cluster:
         number = str(cluster.number)
@@ -142,6 +146,7 @@ def test_a_start_ends_the_nodes_that_killed_supervisors_have_left(ssi: Ssi) -> N
     ssi("clean", "--kept", number)
 
 
+@pytest.mark.slow
 def test_clusters_of_two_homes_leave_each_other_alone(ssi: Ssi) -> None:
     """Run-time files of both are in one folder, as with `sudo` with and without -H."""
     person = ssi.person
@@ -157,6 +162,7 @@ def test_clusters_of_two_homes_leave_each_other_alone(ssi: Ssi) -> None:
         other("clean", "--kept", number)
 
 
+@pytest.mark.slow
 def test_clean_removes_what_a_crash_of_the_host_left(ssi: Ssi) -> None:
     number = str(ssi.json("start", "2", "--new", *ssi.images.options)["id"])
     before = ssi.person.processes()

@@ -10,6 +10,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.marks import slowly
 
 PROGRAM = (TOP / "tests/programs/semaphores.py").read_text()
 ROUNDS = "40"
@@ -159,7 +160,7 @@ print(one.read(21).decode(), memory[4000:4006].decode(), number.value, lock.acqu
 """
 
 
-@pytest.mark.parametrize("ways", [(2, 3), (3, 1)])
+@pytest.mark.parametrize("ways", [(2, 3), *slowly((3, 1))])
 def test_a_file_without_a_name_stays_one(trio: Cluster, ways: tuple[int, ...]) -> None:
     process = trio.start_python(1, NAMELESS)
     assert heard(process) == "ready"
@@ -202,6 +203,7 @@ def test_workers_of_a_pool_move(trio: Cluster, method: str) -> None:
     trio.run(1, "rm", "/root/moved", "/root/pool.py")
 
 
+@pytest.mark.slow
 def test_daemons_are_killed_meanwhile(trio: Cluster) -> None:
     # A daemon's commands notice the daemon's death, so the player is detached.
     script = 'setsid python3 -c "$@" >/root/played 2>&1 </dev/null &'
@@ -245,6 +247,7 @@ def test_a_node_dies(trio: Cluster) -> None:
     waiters[1].kill()
 
 
+@pytest.mark.slow
 def test_it_lives_as_long_as_the_cluster(ssi: Ssi) -> None:
     with started(ssi, 2) as cluster:
         cluster.run(2, "sh", "-c", "echo kept >/dev/shm/kept")

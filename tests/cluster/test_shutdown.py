@@ -155,6 +155,7 @@ def test_one_node_leaves_in_order(duo: Cluster) -> None:
     assert duo.run(1, "cluster") == "1-2\n"
 
 
+@pytest.mark.slow
 def test_the_next_init_node_goes_on_with_a_shutdown(duo: Cluster) -> None:
     script = b"#!/bin/sh\n[ $SSI_NODE != 1 ] || sleep 1000\necho services have ended\n"
     duo.run(2, "tee", "/etc/rc.d/rc.shutdown", given=script)

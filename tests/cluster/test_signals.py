@@ -220,6 +220,7 @@ def is_call_held(cluster: Cluster, node: int) -> bool:
     return int(cluster.ssi(*words)) > 0
 
 
+@pytest.mark.slow
 def test_a_call_under_way_is_answered_by_the_next_daemon(trio: Cluster, alices: Target) -> None:
     """Node 3's daemon is stopped, so the call is under way when node 1's is killed."""
     stopped = stop_daemon(trio, 3, 20)

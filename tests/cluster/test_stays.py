@@ -232,6 +232,7 @@ def test_criu_is_killed(trio: Cluster, parent: Parent) -> None:
         assert parent.ask("poll") == ["0", "0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", [1, 2])
 def test_a_daemon_is_killed_then(trio: Cluster, node: int) -> None:
     trio.run(1, "sh", "-c", "cat >/root/pairs.py", given=PAIRS.read_bytes())

@@ -182,6 +182,7 @@ def test_processes_with_it_stay(trio: Cluster) -> None:
         one.do("rmid", MEMORY, memory)
 
 
+@pytest.mark.slow
 def test_daemons_are_killed(trio: Cluster, key: int) -> None:
     """The segment is node 1's; the daemons of both nodes that use it are killed in each phase."""
 

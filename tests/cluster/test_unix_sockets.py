@@ -649,6 +649,7 @@ def children(cluster: Cluster, node: int) -> str:
     return cluster.ssi(*words)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victims", [(2,), (1, 2)], ids=str)
 def test_daemons_are_killed(trio: Cluster, path: str, victims: tuple[int, ...]) -> None:
     """Connections go on, and waiting callers keep waiting."""

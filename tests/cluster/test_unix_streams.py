@@ -326,6 +326,7 @@ def test_nobody_takes_them(trio: Cluster) -> None:
 # -- while nodes and daemons are killed ----------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_daemons_are_killed(trio: Cluster) -> None:
     """Waiting calls go on, each byte arrives once; descriptors in transit arrive, none leaks."""
     with acting(trio, 1, 2, via=3) as [giver, taker]:
@@ -362,6 +363,7 @@ def test_daemons_are_killed(trio: Cluster) -> None:
     none_left(trio)
 
 
+@pytest.mark.slow
 def test_a_node_dies(trio: Cluster) -> None:
     """The dead node's streams give EIO; its descriptors of other nodes' streams are closed."""
     with acting(trio, 1, 2) as [here, there]:

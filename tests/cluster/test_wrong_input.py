@@ -263,6 +263,7 @@ ssi exec 1 -- stat -c %s /root/big
 """
 
 
+@pytest.mark.slow
 def test_nodes_wait_until_the_hosts_disk_has_room(ssi: Ssi) -> None:
     """The waiting user's terminal shows the message, too."""
     small = ssi.person.home / "small"
@@ -290,6 +291,7 @@ def test_a_state_folder_that_may_not_be_written(ssi: Ssi) -> None:
     assert str(closed) in said
 
 
+@pytest.mark.slow
 def test_a_runtime_folder_too_deep_for_a_socket(ssi: Ssi) -> None:
     """`ssi` takes another folder, and the cluster works."""
     deep = ssi.person.home / ("deep" * 20)

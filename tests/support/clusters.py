@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from ssi.common.errors import SsiError
 from ssi.common.packets import CHUNK
 from ssi.host.disk import copy_disk
 from ssi.host.paths import cache_dir
@@ -208,6 +209,9 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     finally:
         cluster.tracebacks.close()
         ssi.running.remove(cluster)
+        # A crash takes a fraction of a stop's time, and the root is deleted anyway.
+        with contextlib.suppress(OSError, ValueError, SsiError):
+            ssi.try_("rm", str(number), *map(str, cluster.nodes()))
         if any(c["id"] == number for c in ssi.json("ls")):
             ssi("stop", str(number))
         ssi("clean", "--kept", str(number))
