@@ -40,8 +40,9 @@ PAUSES = pytest.StashKey[Pauses]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    # A shell's background job ignores SIGINT, and the tests' commands would inherit that.
+    # A shell's background job ignores these, and the tests' commands would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGQUIT, signal.SIG_DFL)
     if not hasattr(config, "workerinput"):
         config.stash[PAUSES] = Pauses()
 

@@ -43,12 +43,10 @@ class Person:
     @property
     def prefix(self) -> list[str]:
         """The prefix that runs a command as the person."""
-        # pytest ignores Ctrl-C when started in the background, and children inherit that.
-        listening = ["env", "--default-signal=INT,QUIT"]
         if self.uid is None:
-            return listening
+            return []
         ids = f"--reuid={self.uid}", f"--regid={self.uid}", "--clear-groups"
-        return [*listening, "setpriv", *ids, "--inh-caps=-all", "--no-new-privs", "--"]
+        return ["setpriv", *ids, "--inh-caps=-all", "--no-new-privs", "--"]
 
     def start(self, argv: Sequence[str], **options: object) -> subprocess.Popen[bytes]:
         """Start `argv` as the person; the command ends with the test at the latest."""
