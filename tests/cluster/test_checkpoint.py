@@ -199,7 +199,9 @@ def test_where_its_output_goes_and_ctrl_c(trio: Cluster, shell: Terminal) -> Non
     shell.type("restart /root/job >/root/job.out\r")
     wait_until(lambda: trio.try_run(2, "where_pid", pid).status == 0, "it is there again")
     shell.type("abcde\r")
-    wait_until(lambda: trio.run(1, "cat", "/root/job.out") == "5 node1\n", "it has answered")
+    wait_until(
+        lambda: trio.try_run(1, "cat", "/root/job.out").out == "5 node1\n", "it has answered"
+    )
     shell.type("\x03")
     shell.expect("KeyboardInterrupt")
     shell.expect(PROMPT)

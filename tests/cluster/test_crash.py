@@ -78,8 +78,8 @@ def test_a_stopped_node_is_dead_and_stays_dead(trio: Cluster) -> None:
     """A node that hangs and resumes later must not be able to write anywhere."""
     group = trio.nodes()[2]["pid"]
     subprocess.run(["pkill", "-STOP", "-g", str(group)], check=True)
-    trio.run(1, "sh", "-c", "echo x >/root/hang; sync /root/hang")  # waits until it is fenced
-    assert 2 not in trio.nodes()
+    trio.run(1, "sh", "-c", "echo x >/root/hang; sync /root/hang")  # may need a lock of node2
+    wait_until(lambda: 2 not in trio.nodes(), "node2 is fenced")
     assert subprocess.run(["pgrep", "-g", str(group)], check=False).returncode == 1
     trio.run(1, "rm", "/root/hang")
 

@@ -336,7 +336,7 @@ print("ended" if poll.poll(60000) else "lives", flush=True)
 def test_a_descriptor_outlives_daemons(trio: Cluster, alices: Target) -> None:
     script = 'setsid python3 -c "$0" "$1" >/root/holder 2>&1 </dev/null & echo $!'
     holder = trio.run(1, "sh", "-c", script, DETACHED, str(alices.pid)).strip()
-    wait_until(lambda: trio.run(2, "cat", "/root/holder") == "holds\n", "it holds")
+    wait_until(lambda: trio.try_run(2, "cat", "/root/holder").out == "holds\n", "it holds")
     kill_daemon(trio, 1)
     trio.run(2, "kill", "-USR2", holder)
     assert alices.next_line().split()[0] == str(int(signal.SIGUSR1))
@@ -344,7 +344,9 @@ def test_a_descriptor_outlives_daemons(trio: Cluster, alices: Target) -> None:
     assert alices.next_line().split()[0] == str(int(signal.SIGUSR1))
     kill_daemon(trio, 3)
     trio.run(1, "kill", "-9", str(alices.pid))
-    wait_until(lambda: trio.run(1, "cat", "/root/holder") == "holds\nended\n", "it has ended")
+    wait_until(
+        lambda: trio.try_run(1, "cat", "/root/holder").out == "holds\nended\n", "it has ended"
+    )
     trio.run(2, "rm", "/root/holder")
 
 

@@ -176,7 +176,7 @@ def test_what_keeps_a_process(trio: Cluster, sleeper: str) -> None:
     said += "descriptor 3 is this node's own: /run/utmp\n"
     for node in (1, 2):
         path = f"/proc/{pid}/cantmove"
-        wait_until(lambda: trio.run(node, "cat", path) == said, f"node{node} says why")  # noqa: B023
+        wait_until(lambda: trio.try_run(node, "cat", path).out == said, f"node{node} says why")  # noqa: B023
     checked = trio.try_run(1, "migrate", "--check", sleeper, pid)
     lines = "".join(f"{pid}: {line}\n" for line in said.splitlines())
     assert checked == Result(1, f"{sleeper} can move\n{lines}", "")

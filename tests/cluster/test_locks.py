@@ -169,11 +169,13 @@ def test_who_waits_may_move(trio: Cluster) -> None:
     holder = Holder(trio, "posix")
     script = 'setsid python3 -c "$0" "$@" </dev/null >"$1.waits" 2>&1 & echo $!'
     pid = trio.run(1, "sh", "-c", script, WAIT, holder.file, "posix").strip()
-    wait_until(lambda: trio.run(1, "cat", f"{holder.file}.waits") == "waits\n", "it waits")
+    wait_until(lambda: trio.try_run(1, "cat", f"{holder.file}.waits").out == "waits\n", "it waits")
     trio.run(1, "migrate", "3", pid)
     assert trio.run(1, "where_pid", pid) == "3\n"
     holder.end()
-    wait_until(lambda: trio.run(1, "cat", f"{holder.file}.waits") == "waits\nhas\n", "it has it")
+    wait_until(
+        lambda: trio.try_run(1, "cat", f"{holder.file}.waits").out == "waits\nhas\n", "it has it"
+    )
 
 
 def test_a_lock_that_two_have_together(trio: Cluster) -> None:
@@ -254,7 +256,9 @@ def test_a_common_flock_outlives_the_node_of_the_shell(trio: Cluster) -> None:
     trio.run(3, "sh", "-c", script, body)
     wait_until(lambda: trio.try_run(1, "test", "-e", "/root/has").status == 0, "it has the lock")
     trio.crash(3)
-    wait_until(lambda: "FLOCK" in trio.run(2, "cat", "/proc/locks"), "it has the lock again")
+    wait_until(
+        lambda: "FLOCK" in trio.try_run(2, "cat", "/proc/locks").out, "it has the lock again"
+    )
     assert trio.try_run(1, "flock", "-n", "/root/common", "true").status == 1
     trio.run(2, "pkill", "-x", "sleep")
     trio.run(1, "flock", "-w", "20", "/root/common", "rm", "/root/common", "/root/has")

@@ -361,7 +361,7 @@ else:
 def test_a_node_dies(trio: Cluster, script: str, dies: int, file: str, lasts: str) -> None:
     trio.run(1, "sh", "-c", f"cat >/root/dies.py; rm -f {SAID}", given=(HEAD + script).encode())
     trio.run(1, "sh", "-c", f"cd /; setsid python3 /root/dies.py </dev/null >{SAID} 2>&1 &")
-    wait_until(lambda: "away" in trio.run(3, "cat", SAID), "it is away")
+    wait_until(lambda: "away" in trio.try_run(3, "cat", SAID).out, "it is away")
     trio.crash(dies)
     wait_until(lambda: trio.try_run(3, "cat", file).out.endswith(lasts), "it hears", within_s=120)
     trio.restore(1, 2, 3)

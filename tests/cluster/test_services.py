@@ -70,7 +70,7 @@ def test_what_programs_log_is_found(trio: Cluster) -> None:
     trio.run(2, "logger", "hello")
     trio.run(3, "onnode", "2", "logger", "from three")
     log = "/cluster/node2/var/log/cluster/syslog"
-    wait_until(lambda: "from three" in trio.run(1, "cat", log), "node 2 has logged it")
+    wait_until(lambda: "from three" in trio.try_run(1, "cat", log).out, "node 2 has logged it")
     assert "hello" in trio.run(2, "cat", "/var/log/syslog")
 
 

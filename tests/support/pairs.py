@@ -45,7 +45,7 @@ class Pair:
         # The program gets its own session: daemons die, and commands of the host with them.
         begin = f"setsid python3 /root/{program} {STOP} </dev/null >{SAID} 2>&1 &"
         cluster.run(1, "sh", "-c", f"rm -f {STOP} {SAID}; : >{SAID}; cd /; {begin}")
-        wait_until(lambda: "pids" in cluster.run(1, "cat", SAID), "it has begun")
+        wait_until(lambda: "pids" in cluster.try_run(1, "cat", SAID).out, "it has begun")
         _, parent, child = cluster.run(1, "cat", SAID).split()
         self.pids = {"parent": parent, "child": child}
 
