@@ -83,7 +83,7 @@ class Holder:
     def __init__(self, cluster: Cluster, kinds: str, how: str = "x") -> None:
         self.cluster = cluster
         self.file = cluster.run(1, "mktemp", f"{FILE}.XXXXXX").strip()
-        script = 'setsid python3 -c "$0" "$@" </dev/null >"$1.out" 2>&1 &'
+        script = ': >"$1.out"; setsid python3 -c "$0" "$@" </dev/null >"$1.out" 2>&1 &'
         cluster.run(1, "sh", "-c", script, HOLD, self.file, kinds, how)
         wait_until(lambda: cluster.run(1, "cat", f"{self.file}.out").strip().isdigit(), "it has it")
         self.pid = cluster.run(1, "cat", f"{self.file}.out").strip()

@@ -83,6 +83,8 @@ def test_on_and_home(trio: Cluster, shell: Terminal) -> None:
     shell.expect(PROMPT)
     shell.type("fg\r")
     shell.expect("echo.py\r\n")
+    shell.type("x\r")  # bash prints the command before the job has the terminal
+    shell.expect("1 node1\r\n")
     shell.type("\x03")
     shell.expect("KeyboardInterrupt")
     shell.expect(PROMPT)
