@@ -75,6 +75,8 @@ class Target:
 def alices(trio: Cluster) -> Iterator[Target]:
     """A process of Alice's on node 3."""
     target = Target(trio, 3)
+    look = ("test", "-e", f"/proc/{target.pid}")
+    wait_until(lambda: all(trio.try_run(n, *look).status == 0 for n in (1, 2)), "/proc has the PID")
     yield target
     target.end()
 

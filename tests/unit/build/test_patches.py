@@ -23,6 +23,7 @@ def test_the_page_explains_each_patch() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_the_patches_fit_the_newest_series_and_checkpatch_accepts_the_mails() -> None:
     newest = dataclasses.replace(source.Series.from_toml(source.SERIES.read_text()), tested=())
     assert source.read_patches()[: len(MAILS)] == sorted(MAILS, key=source.read_patches().index)
