@@ -27,17 +27,19 @@ def _look(console: int, turns: queue.SimpleQueue[bool], within_s: float) -> None
             faulthandler.dump_traceback(console)
             if not turns.get():
                 break
-    os.close(console)
 
 
 async def watch(path: str = CONSOLE, within_s: float = STILL_S) -> None:
     """Print the tracebacks whenever the loop has not turned for `within_s`; until cancelled."""
     console = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC)
     turns: queue.SimpleQueue[bool] = queue.SimpleQueue()
-    threading.Thread(target=_look, args=(console, turns, within_s), daemon=True).start()
+    thread = threading.Thread(target=_look, args=(console, turns, within_s), daemon=True)
+    thread.start()
     try:
         while True:
             await asyncio.sleep(within_s / 4)
             turns.put(True)
     finally:
         turns.put(False)
+        thread.join()
+        os.close(console)
