@@ -190,7 +190,7 @@ time.sleep(1000)
 """
     words = ("sh", "-c", 'setsid python3 -c "$0" >/root/both 2>&1 </dev/null & echo $!', code)
     pid = trio.run(1, *words).strip()
-    wait_until(lambda: trio.try_run(1, "cat", "/root/both").out.strip(), "it has forked")
+    wait_until(lambda: trio.try_run(1, "cat", "/root/both").out, "it has forked")
     child = trio.run(1, "cat", "/root/both").strip()
     said = trio.run(2, "cat", f"/proc/{pid}/cantmove")
     what = f"the process holds a lock of {FILE}.both"
