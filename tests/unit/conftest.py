@@ -18,7 +18,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Give each test of this folder a shorter time than those that boot nodes."""
     for item in items:
         if Path(__file__).parent in item.path.parents:
-            item.add_marker(pytest.mark.timeout(EACH_S), append=False)
+            item.add_marker(pytest.mark.timeout(EACH_S))
 
 
 def _children() -> set[int]:
