@@ -115,6 +115,8 @@ void close_end(struct end *end)
 	end->fd = close_one(end->fd);
 	if (kinds[end->kind]->forget)
 		kinds[end->kind]->forget(end);
+	/* An answer of this node may have stirred the end, and run_calls() would close the end again. */
+	end->stirs = false;
 	retire(end->more);
 	retire(end);
 }

@@ -365,3 +365,28 @@ def test_a_node_dies(trio: Cluster, script: str, dies: int, file: str, lasts: st
     trio.crash(dies)
     wait_until(lambda: trio.try_run(3, "cat", file).out.endswith(lasts), "it hears", within_s=120)
     trio.restore(1, 2, 3)
+
+
+CLOSES_AT_HOME = """
+import os, socket, ssi.api
+mine, other = socket.socketpair()
+if os.fork():
+    other.close()
+    mine.sendall(b"ab")
+    os.wait()
+    print(mine.recv(1))
+else:
+    mine.close()
+    other.recv(1, socket.MSG_PEEK)
+    ssi.api.migrate(2)
+    other.recv(1)
+    ssi.api.migrate(1)
+    other.recv(1)
+"""
+
+
+def test_the_porter_survives_the_close_of_a_relay_at_home(trio: Cluster) -> None:
+    porter = trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()
+    assert trio.run(1, "python3", "-c", CLOSES_AT_HOME) == "b''\n"
+    assert trio.run(1, "onnode", "2", "echo", "carried") == "carried\n"
+    assert min(porter, key=int) in trio.try_run(1, "pidof", "porter", ramdisk=True).out.split()
