@@ -11,7 +11,7 @@ import asyncio
 
 from ssi.node.cluster import Cluster
 from ssi.node.init.jobs import PATH, Jobs
-from ssi.node.init.plan import Task
+from ssi.node.init.plan import Task, list_tasks
 from ssi.node.state.services import Claim, is_free
 
 ENVIRONMENT = {
@@ -67,7 +67,11 @@ class Rc:
     def _may_start(self, task: Task) -> bool:
         state = self._cluster.state
         held = task.entry.command in self.find_held()
-        return held and is_free(state.services, task.entry, state.view)
+        # inittab.ssi may have given the service to further nodes since the task began.
+        return held and any(
+            now.key == task.key and is_free(state.services, now.entry, state.view)
+            for now in list_tasks(state, self._cluster.node)
+        )
 
     async def end(self, name: str) -> None:
         """Stop and release the service."""
