@@ -45,13 +45,13 @@ class Rc:
     def find_held(self) -> set[str]:
         """Return the services that this node holds, including holds of an earlier ssid."""
         holders = self._cluster.state.services.holders
-        return {claim.service for claim in holders if claim == self._holder(claim.service)}
+        return {claim.service for claim in holders if claim == self._claim(claim.service)}
 
-    def _holder(self, name: str) -> Claim:
+    def _claim(self, name: str) -> Claim:
         return Claim(name, self._cluster.node, self._cluster.boot)
 
     def _propose(self, operation: str, name: str) -> None:
-        claim = self._holder(name)
+        claim = self._claim(name)
         self._cluster.propose("services", operation, service=name, node=claim.node, boot=claim.boot)
 
     async def keep(self, key: str, task: Task) -> None:
