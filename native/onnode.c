@@ -251,8 +251,16 @@ static void take_over_signals(void)
 
 static void give_back_signals(void)
 {
+	const uint64_t notice = (uint64_t)1 << (DEATH_NOTICE - 1);
+	const struct timespec now = { 0 };
+
 	set_ignored(SIG_IGN);
 	(void)prctl(PR_SET_PDEATHSIG, (unsigned long)hello.death_signal);
+	/* The parent may have ended meanwhile, and a pending notice would kill the command. */
+	while (syscall(__NR_rt_sigtimedwait, &notice, NULL, &now, sizeof(notice)) > 0)
+		;
+	if (hello.death_signal && (orphaned || getppid() != parent))
+		(void)kill(getpid(), (int)hello.death_signal);
 	(void)syscall(__NR_rt_sigprocmask, SIG_SETMASK, &hello.blocked, NULL, sizeof(uint64_t));
 }
 

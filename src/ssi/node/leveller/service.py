@@ -305,15 +305,22 @@ class Leveller:
         return sorted(pid for pid in pids if pid >= RANGE and is_users(pid))
 
     async def _send_away(self, pid: int) -> None:
-        loads = self.loads.list_all()
+        """Offer a process to each other member in turn, the least loaded first."""
+        here, known = self.loads.meter.load, self.loads.list_all()
+        # A node that has just booted has heard no loads yet.
+        loads = {node: known.get(node, here) for node in self.loads.members}
         loads.pop(self._cluster.node, None)
         job = Job(pid, 1.0, 0.0, 0.0, 0)
-        node = choice.choose_place(job.wanted, job.memory_mib, loads, None)
-        try:
-            if node is not None and not await self._space.obstacles.find(pid):
-                await self._try(Move(job, node, 0.0), self.loads.meter.load, Cause.LEAVING)
-        except (SsiError, ProcessLookupError) as error:
-            logger.info("process %d stays: %s", pid, error)
+        while node := choice.choose_place(job.wanted, job.memory_mib, loads, None):
+            del loads[node]
+            try:
+                if found := await self._space.obstacles.find(pid):
+                    logger.info("process %d stays: %s", pid, found[0])
+                    return
+                if await self._try(Move(job, node, 0.0), here, Cause.LEAVING):
+                    return
+            except (SsiError, ProcessLookupError) as error:
+                logger.info("process %d does not go to node%d: %s", pid, node, error)
 
     # -- why -------------------------------------------------------------------------------------
 
