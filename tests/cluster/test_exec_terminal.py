@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import time
 
+import pytest
+
 from support.clusters import Cluster, wait_until
 from support.terminal import Terminal, typing
 
@@ -44,10 +46,11 @@ def test_an_editor_writes_what_is_typed(trio: Cluster) -> None:
     trio.run(3, "rm", "/root/typed")
 
 
-def test_a_window_that_is_closed_takes_its_shell_along(trio: Cluster) -> None:
+@pytest.mark.parametrize("first", ["", "trap '' HUP;"], ids=["plain", "deaf"])
+def test_a_window_that_is_closed_takes_its_shell_along(trio: Cluster, first: str) -> None:
     with typing(trio, "exec", "-it", "1", "bash") as shell:
         shell.expect("# ")
-        pid = shell.run("sleep 1234 & echo $$").split()[-1]
+        pid = shell.run(f"{first} sleep 30 & echo $$").split()[-1]
     wait_until(
         lambda: trio.try_run(1, "kill", "-0", pid).status == 1, "the shell was hung up", within_s=20
     )

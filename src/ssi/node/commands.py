@@ -60,6 +60,8 @@ class _Running:
                 number, _ = packets.parse_numbers(packet)
                 if 0 < number < signal.NSIG:
                     self.command.kill(number)
+                if number == signal.SIGHUP and self.streams:
+                    self.streams.hang_up()  # bash misses a signal that comes just before its read
             case Kind.SIZE if self.streams:
                 self.streams.resize(*packets.parse_numbers(packet))
 

@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from ssi.common.wire import CHUNK
 from ssi.node.waiting import wait_writable
 
+TIOCVHANGUP, TIOCGPTPEER = 0x5437, 0x5441
+
 OUTPUTS = ("stdout", "stderr")
 
 
@@ -119,6 +121,15 @@ class Streams:
         """Resize the terminal, if there is a terminal; its foreground group gets SIGWINCH."""
         with contextlib.suppress(OSError):  # the terminal has been hung up
             termios.tcsetwinsize(self.terminal, (rows, columns))
+
+    def hang_up(self) -> None:
+        """Hang the terminal up, if there is a terminal: a read then returns the end of input."""
+        with contextlib.suppress(OSError):
+            theirs = fcntl.ioctl(self.terminal, TIOCGPTPEER, os.O_NOCTTY | os.O_CLOEXEC)
+            try:
+                fcntl.ioctl(theirs, TIOCVHANGUP)
+            finally:
+                os.close(theirs)
 
     def close_theirs(self) -> None:
         """Close the command's ends."""
