@@ -23,7 +23,13 @@ ALONE = (
     "uml-read-last-page", "uml-thread-area-eio", "uml-relay-breakpoint", "uml-alternate-stack",
     "uml-line-throttle", "fifo-nowait",
 )  # fmt: skip
-ON_GFS2 = ("gfs2-read-folder", "gfs2-flock-signals", "dlm-plock-restart", "dlm-plock-first")
+ON_GFS2 = (
+    "gfs2-read-folder",
+    "gfs2-fsync-flush",
+    "gfs2-flock-signals",
+    "dlm-plock-restart",
+    "dlm-plock-first",
+)
 
 
 def compile_case(name: str, folder: Path) -> bytes:
