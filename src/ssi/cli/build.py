@@ -4,15 +4,23 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import dataclasses
 import signal
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.cli.output import add_json, print_json, print_line
 from ssi.cli.progress import render_time, reporting
 from ssi.cli.table import print_table
+from ssi.common.errors import UsageError
+from ssi.common.textfile import read_text
 from ssi.host.build.artifacts import MADE, BuildOptions, BuildStatus, build, list_status
+from ssi.host.build.dkms import dkms_artifact
+from ssi.host.build.machinekernel import headers_of, machine_kernel_artifact
+from ssi.host.build.options import Report
+from ssi.host.build.plan import ensure, explain_stale
 
 SHOWN = {
     "kernel": ("kernel",), "ramdisk": ("userland", "ramdisk"), "root": ("userland", "root"),
@@ -25,6 +33,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                         help="the images to build (default all)")  # fmt: skip
     parser.add_argument("--source", type=Path, metavar="PATH",
                         help="kernel sources: a tarball or a tree, not Debian's")  # fmt: skip
+    parser.add_argument("--machine", action="store_true",
+                        help="the kernel of real machines, as Debian packages")  # fmt: skip
+    parser.add_argument("--dkms", action="store_true",
+                        help="only gfs2 and dlm, for machines with Debian's kernel")  # fmt: skip
+    parser.add_argument("--config", type=Path, metavar="FILE",
+                        help="with --machine: a configuration in place of Debian's")  # fmt: skip
     parser.add_argument("--suite", default="trixie", help="the root's Debian (default trixie)")
     parser.add_argument("--include", default="", metavar="PACKAGE,…", help="packages to add")
     parser.add_argument("--recipe", type=Path, metavar="FOLDER",
@@ -43,15 +57,45 @@ def _options(args: argparse.Namespace) -> BuildOptions:
     )  # fmt: skip
 
 
-def build_with_progress(what: str, options: BuildOptions) -> None:
-    """Build, and show the progress on standard error."""
+@contextlib.contextmanager
+def _building() -> Iterator[Report]:
     # SIGTERM and SIGHUP end the build's child processes, as Ctrl-C does.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     begin = time.monotonic()
     with reporting() as report:
-        build(what, options, report)
+        yield report
         report.note(f"done in {render_time(time.monotonic() - begin)}")
+
+
+def build_with_progress(what: str, options: BuildOptions) -> None:
+    """Build, and show the progress on standard error."""
+    with _building() as report:
+        build(what, options, report)
+
+
+def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
+    if args.what != "kernel" or args.machine == args.dkms:
+        raise UsageError("say `ssi build kernel --machine` or `ssi build kernel --dkms`")
+    if args.config and not args.config.is_file():
+        raise UsageError(f"--config {args.config}: no such file")
+    config = args.config and read_text(args.config)
+    artifact = dkms_artifact() if args.dkms else machine_kernel_artifact(args.source, config)
+    if not args.status:
+        with _building() as report:
+            ensure(artifact, report, force=args.force)
+    stale = explain_stale(artifact) or ""
+    return [
+        BuildStatus(path.stem, str(path), stale, path.stat().st_size if path.exists() else 0)
+        for path in [artifact.path] + [headers_of(artifact.path)] * args.machine
+    ]
+
+
+def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
+    options = _options(args)
+    if not args.status:
+        build_with_progress(args.what, options)
+    return [one for one in list_status(options) if one.name.split()[0] in SHOWN[args.what]]
 
 
 def _show_status(statuses: list[BuildStatus]) -> None:
@@ -65,12 +109,8 @@ def _show_status(statuses: list[BuildStatus]) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Build the images, or print their status."""
-    options = _options(args)
-    if not args.status:
-        build_with_progress(args.what, options)
-    statuses = [
-        status for status in list_status(options) if status.name.split()[0] in SHOWN[args.what]
-    ]
+    for_machines = args.machine or args.dkms or args.config
+    statuses = _build_for_machines(args) if for_machines else _build_images(args)
     if args.json:
         print_json([dataclasses.asdict(status) for status in statuses])
     elif args.status:

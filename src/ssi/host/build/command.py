@@ -23,7 +23,8 @@ PACKAGES = {
     "bison": "bison", "dpkg-deb": "dpkg", "flex": "flex", "gcc": "gcc", "ld": "binutils",
     "make": "make", "mmdebstrap": "mmdebstrap", "newuidmap": "uidmap", "patch": "patch",
     "perl": "perl", "setpriv": "util-linux", "strip": "binutils", "tar": "tar",
-    "unshare": "util-linux", "xz": "xz-utils",
+    "unshare": "util-linux", "xz": "xz-utils", "dpkg-buildpackage": "dpkg-dev", "dh": "debhelper",
+    "depmod": "kmod",
 }  # fmt: skip
 """Which Debian package brings a tool."""
 

@@ -30,13 +30,14 @@ NOT_KERNEL = frozenset({"scripts", "tools", "Documentation"})
 STEP = re.compile(r"  (CC|AS) +\S+\.o")
 
 
-def _make(tree: Path, *words: str) -> Command:
+def make_command(tree: Path, *words: str, arch: str = "um") -> Command:
+    """Return the command that makes a target of the kernel's tree."""
     compilers = []
     if find_tool("ccache"):
         compilers = ["CC=ccache gcc", "HOSTCC=ccache gcc"]
     jobs = f"-j{os.cpu_count() or 1}"
     return Command(
-        ["make", "ARCH=um", jobs, *compilers, *words], cwd=tree,
+        ["make", f"ARCH={arch}", jobs, *compilers, *words], cwd=tree,
         env={
             "KBUILD_BUILD_TIMESTAMP": TIMESTAMP, "KBUILD_BUILD_USER": "ssi",
             "KBUILD_BUILD_HOST": "ssi", "KBUILD_BUILD_VERSION": "1", "LOCALVERSION": "",
@@ -54,7 +55,7 @@ def _configure(tree: Path) -> None:
     config = tree / ".config"
     before = config.read_bytes() if config.exists() else b""
     times = config.stat() if config.exists() else None
-    run(_make(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig"))
+    run(make_command(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig"))
     kconfig.check_survival(wanted, config)
     if times and config.read_bytes() == before:
         # make compares times: an unchanged .config must not look new.
@@ -73,7 +74,7 @@ def _compile(tree: Path, work: Path, report: Report) -> None:
             done += 1
             report.progress(done, max(missing, done))
 
-    run(_make(tree, "linux"), hear)
+    run(make_command(tree, "linux"), hear)
     counted.write_text(str(max(1, _count_objects(tree))))
 
 

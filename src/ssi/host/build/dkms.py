@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""gfs2 and dlm with our fixes for Debian's stock kernel, as a package for DKMS."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from ssi.host.build.command import Command, run
+from ssi.host.build.digest import digest_files
+from ssi.host.build.options import BuildOptions, Report
+from ssi.host.build.plan import Artifact, remove
+from ssi.host.build.source import FUZZ, Series, fetch_tarball, read_patches
+from ssi.host.paths import TOP
+
+SERIES = "6.12"
+NAME = "ssi-gfs2"
+MODULES = ("dlm", "gfs2")
+
+CONF = """\
+PACKAGE_NAME={name}
+PACKAGE_VERSION={version}
+BUILD_EXCLUSIVE_KERNEL="^{series}[.]"
+AUTOINSTALL=yes
+BUILT_MODULE_NAME=(dlm gfs2)
+BUILT_MODULE_LOCATION=(fs/dlm fs/gfs2)
+DEST_MODULE_LOCATION=(/updates /updates)
+"""
+
+CONTROL = """\
+Package: {name}-dkms
+Version: {version}
+Architecture: all
+Maintainer: The SSI developers <root@localhost>
+Depends: dkms, linux-headers-amd64
+Description: gfs2 and dlm of Linux {series} with the fixes that a cluster of SSI needs
+"""
+
+SCRIPTS = {
+    "postinst": '[ "$1" != configure ] || /usr/lib/dkms/common.postinst {name} {version}',
+    "prerm": "dkms remove {name}/{version} --all || true",
+}
+
+
+def _list_fixes() -> list[Path]:
+    return [one for one in read_patches() if re.search("/upstream/(gfs2|dlm)-", str(one))]
+
+
+def _unpack(tarball: Path, sources: Path) -> None:
+    sources.mkdir(parents=True)
+    members = [f"*/fs/{module}" for module in MODULES]
+    tar = ["tar", "--strip-components=1", "--no-same-owner", "--wildcards"]
+    run(Command([*tar, "-xf", tarball, *members], cwd=sources))
+    for fix in _list_fixes():
+        run(Command(["patch", "-p1", f"--fuzz={FUZZ}", "--batch", "-i", fix], cwd=sources))
+    if "bool locked" not in (sources / "fs/dlm/config.h").read_text():  # a newer parameter
+        lock = sources / "fs/dlm/lock.c"
+        lock.write_text(lock.read_text().replace("(nodeid, &seq, false)", "(nodeid, &seq)"))
+    for module in MODULES:
+        with (sources / f"fs/{module}/main.c").open("a") as main:
+            main.write('MODULE_VERSION("ssi");\n')  # ssid recognises the module by this
+    # The kernel's trace header includes ../../../fs/dlm/dlm_internal.h.
+    (sources / "include/trace/events").mkdir(parents=True)
+    (sources / "Kbuild").write_text(
+        "obj-m := fs/dlm/ fs/gfs2/\nsubdir-ccflags-y := -I$(src)/include/trace/events\n"
+    )
+
+
+def _build(work: Path, report: Report) -> Path:
+    tarball = fetch_tarball(Series((0,), (SERIES,), (BuildOptions().suite,)), work, report)
+    version = tarball.parents[2].name.removeprefix(f"linux-source-{SERIES}-").partition("-")[0]
+    words = {"name": NAME, "version": version, "series": SERIES}
+    report.step(f"patch the modules of Linux {version}")
+    remove(tree := work / "package")
+    _unpack(tarball, sources := tree / f"usr/src/{NAME}-{version}")
+    (sources / "dkms.conf").write_text(CONF.format(**words))
+    (tree / "DEBIAN").mkdir()
+    (tree / "DEBIAN/control").write_text(CONTROL.format(**words))
+    for name, line in SCRIPTS.items():
+        (tree / "DEBIAN" / name).write_text(f"#!/bin/sh -e\n{line.format(**words)}\n")
+        (tree / "DEBIAN" / name).chmod(0o755)
+    run(Command(["chmod", "-R", "go=u-w", tree]))
+    run(Command(["dpkg-deb", "--root-owner-group", "--build", tree]))
+    return tree.with_suffix(".deb")
+
+
+def dkms_artifact() -> Artifact:
+    """Return the package's artifact."""
+    inputs = digest_files([*_list_fixes(), Path(__file__)], TOP)
+    return Artifact("modules for DKMS", f"machine/{NAME}-dkms.deb", inputs, _build)

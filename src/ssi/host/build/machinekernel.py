@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The kernel of real machines: Debian packages of the patched sources for x86_64."""
+
+from __future__ import annotations
+
+import lzma
+from pathlib import Path
+
+from ssi.common.textfile import read_text
+from ssi.host.build import kconfig
+from ssi.host.build.apt import Apt, find_mirror, unpack_deb
+from ssi.host.build.command import require_tools, run
+from ssi.host.build.digest import digest_files, digest_text
+from ssi.host.build.kernel import STEP, TOOLS, make_command
+from ssi.host.build.options import Report
+from ssi.host.build.plan import Artifact, remove
+from ssi.host.build.source import (
+    SERIES,
+    Series,
+    prepare_tree,
+    read_kernel_version,
+    source_inputs,
+)
+from ssi.host.paths import TOP
+
+REQUIRED = kconfig.FRAGMENTS / "machine/required.config"
+OBJECTS_AN_OPTION = 2.5
+"""An estimate for the progress."""
+
+
+def _fetch_debians(version: str, work: Path, report: Report) -> str:
+    """Return Debian's configuration of a kernel's series."""
+    apt = Apt(work / "apt", find_mirror())
+    apt.update(Series.from_toml(read_text(SERIES)).suites, report)
+    package = apt.newest(f"linux-config-{version.rpartition('.')[0]}")
+    unpack_deb(apt.download(package, work), work / "config")
+    [packed] = (work / "config").glob("usr/src/*/config.amd64_none_amd64.xz")
+    return lzma.decompress(packed.read_bytes()).decode()
+
+
+def _configure(tree: Path, base: str) -> int:
+    """Configure the tree; return the number of enabled options."""
+    required = kconfig.merge_fragments([REQUIRED])
+    fragment = tree / "ssi.config"
+    fragment.write_text(kconfig.render_config(kconfig.parse_config(base) | required))
+    run(make_command(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig", arch="x86_64"))
+    kconfig.check_survival(required, tree / ".config")
+    values = kconfig.parse_config((tree / ".config").read_text()).values()
+    return sum(value != "n" for value in values)
+
+
+def _compile(tree: Path, total: int, report: Report) -> None:
+    done = 0
+
+    def hear(line: str) -> None:
+        nonlocal done
+        if STEP.match(line.replace("[M]", "")):
+            done += 1
+            report.progress(done, max(total, done + 1))
+
+    run(make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64"), hear)
+
+
+def machine_kernel_artifact(source: Path | None, config: str | None) -> Artifact:
+    """Return the image's package; the headers' package lies beside the image's.
+
+    `config` is a configuration that replaces Debian's.
+    """
+    variant = "debian" if config is None else digest_text(config)[:8]
+
+    def build(work: Path, report: Report) -> Path:
+        require_tools(*TOOLS, "dpkg-buildpackage", "dh", "rsync", "depmod")
+        tree = prepare_tree(work, source, report)
+        version = read_kernel_version(tree)
+        report.step("configure the kernel")
+        options = _configure(tree, config or _fetch_debians(version, work, report))
+        for old in work.glob("linux-*_amd64.*"):
+            remove(old)
+        report.step(f"compile Linux {version} for x86_64")
+        _compile(tree, int(options * OBJECTS_AN_OPTION), report)
+        artifact.path.parent.mkdir(parents=True, exist_ok=True)
+        next(work.glob("linux-headers-*.deb")).rename(headers_of(artifact.path))
+        return next(work.glob("linux-image-*.deb"))
+
+    inputs = {**digest_files([REQUIRED], TOP), **source_inputs(source)}
+    artifact = Artifact("machine kernel", f"machine/{variant}/linux-image-ssi.deb", inputs, build)
+    return artifact
+
+
+def headers_of(image: Path) -> Path:
+    """Return the package of the headers that belongs to the package `image`."""
+    return image.with_name("linux-headers-ssi.deb")
