@@ -70,12 +70,25 @@ static ssize_t read_channel(void *place)
 	return got > 0 ? read(asked[0], place, (size_t)got) : got;
 }
 
+/* A kernel without fuse-restart.patch refuses ERESTARTSYS, and the caller would wait for ever. */
+static void write_interrupted(const void *refused)
+{
+	struct fuse_out_header out;
+
+	memcpy(&out, refused, sizeof(out));
+	if (errno != EINVAL || out.error != -ERESTARTSYS)
+		return;
+	out.error = -EINTR;
+	(void)!write(channel, &out, sizeof(out));
+}
+
 static void write_channel(const struct iovec *parts, int count, size_t size)
 {
 	/* The write fails if the caller has been killed. */
-	if (size < LARGE)
-		(void)!writev(channel, parts, count);
-	else if (writev(told[1], parts, count) == (ssize_t)size &&
+	if (size < LARGE) {
+		if (writev(channel, parts, count) < 0)
+			write_interrupted(parts->iov_base);
+	} else if (writev(told[1], parts, count) == (ssize_t)size &&
 		 splice(told[0], NULL, channel, NULL, size, 0) < 0)
 		empty_pipe(told[0], size);
 }
@@ -233,7 +246,8 @@ void take_reply(const struct frame *head, const void *data)
 	for (struct request *request = requests; request; request = request->next) {
 		if (request->state != REQUEST_DECIDED || request->unique != head->id)
 			continue;
-		(void)!write(channel, data, head->length);
+		if (write(channel, data, head->length) < 0 && head->length >= sizeof(struct fuse_out_header))
+			write_interrupted(data);
 		end_request(request);
 		return;
 	}

@@ -60,7 +60,7 @@ print(json.dumps(said))
 """
 
 
-def ask(cluster: Cluster, *, lines: list[str], uid: int = 0, **order: Any) -> list[Any]:  # noqa: ANN401
+def ask(cluster: Cluster, *, lines: list[str], uid: int = 0, **order: Any) -> list[Any]:
     """Send `lines` from a program on node 1 to the daemon of node 2; return the answers."""
     script = f"ORDER = {json.dumps({'to': 2, 'lines': lines, **order})!r}\n{STRANGER}"
     if uid:

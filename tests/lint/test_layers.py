@@ -23,7 +23,8 @@ MAY_IMPORT = {
     # A node's code is packed into the ramdisk without any of the host's code.
     "node": {"node", "common"},
     "manual": {"manual", "node"},
-    "cli": {"cli", "manual", "top", "web", "monitor", "host", "common"},
+    "machine": {"machine", "node", "host", "common"},
+    "cli": {"cli", "machine", "api", "manual", "top", "web", "monitor", "host", "common"},
     # A node's users import the API, which asks the daemon and is no part of the daemon.
     "api": {"common"},
 }

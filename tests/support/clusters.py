@@ -104,7 +104,7 @@ class Ssi:
         assert result.status == 0, f"ssi {' '.join(words)}: {result}"
         return result.out
 
-    def json(self, *words: str) -> Any:  # noqa: ANN401
+    def json(self, *words: str) -> Any:
         """Run ``ssi WORDS --json``; return its result."""
         return json.loads(self(*words, "--json"))
 

@@ -292,7 +292,7 @@ class Doing:
             self._take(0)
         return self._answer is not None
 
-    def result(self, within_s: float = WITHIN_S) -> Any:  # noqa: ANN401
+    def result(self, within_s: float = WITHIN_S) -> Any:
         """Wait until the request has finished; return the result, or raise Refused."""
         deadline = time.monotonic() + within_s
         while not self.is_done:
@@ -369,7 +369,7 @@ class Actor:
         self._process.stdin.flush()
         return doing
 
-    def do(self, name: str, *words: object) -> Any:  # noqa: ANN401
+    def do(self, name: str, *words: object) -> Any:
         """Run a request to its end; return the result, or raise Refused."""
         return self.begin(name, *words).result()
 

@@ -208,7 +208,7 @@ class IpcActor(Actor):
         """Begin to take a semaphore, which is given back when the process ends."""
         return self.begin("semop", identifier, [[number, -1, UNDO]])
 
-    def unlock(self, identifier: int, number: int = 0) -> Any:  # noqa: ANN401
+    def unlock(self, identifier: int, number: int = 0) -> Any:
         """Release a semaphore."""
         return self.do("semop", identifier, [[number, 1, UNDO]])
 

@@ -24,6 +24,7 @@ from ssi.common.logline import LogLine, render_time
 from ssi.common.nodes import parse_nodes
 from ssi.host.cluster.history import History, choose_logs
 from ssi.host.cluster.spec import parse_cluster
+from ssi.host.paths import CHARTER
 
 INTERRUPTED = 128 + signal.SIGINT
 UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -96,7 +97,7 @@ def run(args: argparse.Namespace) -> int:
     if args.lines is not None and args.lines < 0:
         raise UsageError(f"-n {args.lines}: that is no number of lines")
     since_us = 0 if args.since is None else parse_since(args.since, time.time())
-    place = choose_logs(args.cluster)
+    place = None if CHARTER.exists() else choose_logs(args.cluster)
     with contextlib.closing(History(place, nodes)) as history:
         return _show(history, args, since_us)
 

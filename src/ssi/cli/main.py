@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from ssi.cli.output import finish_output
 from ssi.common.errors import SsiError, UsageError
+from ssi.host.paths import CHARTER
 
 VERSION = "0.1.0"
 """As in pyproject.toml."""
@@ -37,6 +38,9 @@ VERBS = {
     "logs": "show the logs of nodes and supervisor, in order",
     "publish": "lead ports of this host to the cluster's address",
     "net": "cut, slow down and heal the virtual network",
+    "create": "make this machine the first node of a real cluster",
+    "addnode": "add a real machine to the cluster",
+    "rmnode": "take a real machine out of the cluster",
     "doctor": "check this machine's requirements",
     "clean": "remove the leftovers of a crash",
     "completion": "print a shell's completion script",
@@ -52,9 +56,11 @@ def make_parser(only: str | None = None) -> argparse.ArgumentParser:
     All of the modules take half a second to load, which a script with many commands would notice.
     """
     parser = argparse.ArgumentParser(
-        prog="ssi", description="Run single system image clusters of virtual nodes on this machine."
+        prog="ssi",
+        description="Run single system image clusters of virtual nodes or real machines.",
     )
     parser.add_argument("--version", action="version", version=f"ssi {VERSION}")
+    parser.add_argument("-H", metavar="[USER@]HOST", help="run the verb on that machine, by ssh")
     verbs = parser.add_subparsers(metavar="VERB", required=True)
     for verb in [only] if only else VERBS:
         module = importlib.import_module(f"ssi.cli.{verb}")
@@ -79,15 +85,27 @@ def _check_verb(words: Sequence[str]) -> None:
         )
 
 
+def _run(words: Sequence[str]) -> int:
+    skipped = 0 if not words or not words[0].startswith("-H") else 1 + (words[0] == "-H")
+    rest = words[skipped:]
+    _check_verb(rest)
+    args = make_parser(rest[0] if rest and rest[0] in VERBS else None).parse_args(words)
+    if args.H or CHARTER.exists():
+        from ssi.cli import machines  # noqa: PLC0415 - virtual clusters need not load the module
+
+        if args.H:
+            machines.run_by_ssh(args.H, rest, args)
+        args.run = machines.VERBS.get(rest[0], args.run)
+    return int(args.run(args))
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command; return its exit status."""
     words = sys.argv[1:] if argv is None else argv
     if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:  # see __main__
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        _check_verb(words)
-        args = make_parser(words[0] if words and words[0] in VERBS else None).parse_args(words)
-        status: int = args.run(args)
+        status = _run(words)
         finish_output()
     except SsiError as error:
         sys.stderr.write(f"ssi: {error}\n")

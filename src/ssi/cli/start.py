@@ -22,6 +22,8 @@ from ssi.host.packages import require_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 
 MEMORY_MB = 160
+MIRROR_MB = 400
+"""The leader of a mirror needs free memory for each write, also while memory is short."""
 SWAP_MB = 64
 TOKEN_MS = 1000
 LARGE = 16
@@ -47,6 +49,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--address", type=parse_cluster_address, action="append",
                         help=f"a cluster address ({CLUSTER_ADDRESS}); there may be "
                              "several")  # fmt: skip
+    parser.add_argument("--disks", type=int, choices=(1, 2), default=1,
+                        help="2: nodes 1 and 2 mirror the root on their own disks, and each node "
+                             f"has {MIRROR_MB} MB")  # fmt: skip
     parser.add_argument("--guarded", action="store_true",
                         help="keep nodes' users out of the kernels' memory (slower)")  # fmt: skip
     parser.add_argument("--token", metavar="MS", default=None,
@@ -84,7 +89,8 @@ def _build_images() -> None:
 def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     for text in args.publish:
         parse_published(text)
-    count = _number(args.count, "number of nodes", 1, MAX_NODE)
+    count = _number(args.count, "number of nodes", args.disks, MAX_NODE)
+    memory = args.memory or config.memory or str(MEMORY_MB if args.disks == 1 else MIRROR_MB)
     token = args.token or config.token or str(TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS)
     given = args.kernel or config.kernel, args.initrd or config.ramdisk, args.root or config.root
     if IS_PACKAGE and not all(given) and not is_current():
@@ -97,7 +103,7 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
         ramdisk=ramdisk,
         root=_image(args.root, config.root, built.root, "root"),
         cluster=find_free_cluster() if args.new else args.cluster,
-        memory_mib=_number(args.memory or config.memory or str(MEMORY_MB), "memory", 96, 65536),
+        memory_mib=_number(memory, "memory", 96, 65536), disks=args.disks,
         swap_mib=_number(args.swap or config.swap or str(SWAP_MB), "swap", 1, 65536),
         token_ms=_number(token, "token time", 100, 60000),
         fresh=args.fresh, publish=tuple(args.publish), guarded=args.guarded or config.guarded,

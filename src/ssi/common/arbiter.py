@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The arbiter decides which nodes may mount, which nodes vote, and which nodes die in a split.
 
-corosync suspects a death, a kill confirms the death. The host runs every node, so only the host
-knows which nodes live, and no two nodes can disagree. The rules, with their reasons, are in
-docs/decisions/quorum.md. The arbiter does no I/O: the supervisor reports events and gets decisions.
+corosync suspects a death, a kill confirms the death. The rules, with their reasons, are in
+docs/decisions/quorum.md. The arbiter does no I/O: the supervisor of virtual nodes, or the warden of
+a machine, reports events and gets decisions.
 """
 
 from __future__ import annotations
@@ -60,6 +60,10 @@ class Arbiter:
         """`node` says that its ring has these members."""
         if node in self._nodes:
             self._nodes[node].ring = members
+
+    def admitted(self, node: int) -> None:
+        """`node` says that its own warden has admitted it."""
+        self._nodes[node].admitted = True
 
     def mounted(self, node: int) -> None:
         """`node` has mounted the root and taken its vote."""

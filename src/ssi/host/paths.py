@@ -18,6 +18,9 @@ IS_PACKAGE = TOP.name == "ssi_home"
 SHIPPED = TOP / "shipped"
 """The built files that `make package` puts into a package."""
 
+CHARTER = Path("/etc/ssi/charter.json")
+"""Exists on the root of a cluster of real machines."""
+
 
 def _xdg(variable: str, default: str) -> Path:
     value = os.environ.get(variable, "")

@@ -36,8 +36,9 @@ class Boot:
 
     def __init__(
         self, settings: Settings, host: HostLine, members: Members, cluster: Cluster,
-        group: asyncio.TaskGroup, *, restarted: bool,
+        disk: root.Disk, group: asyncio.TaskGroup, *, restarted: bool,
     ) -> None:  # fmt: skip
+        self._disk = disk
         self._group = group
         self._cluster = cluster
         self._settings = settings
@@ -92,7 +93,7 @@ class Boot:
         while True:
             self._journal_made.clear()
             try:
-                await root.mount_root(self._settings.root)
+                await root.mount_root(await self._disk.open())
             except root.NoJournal:
                 self._host.say("no-journal")
                 await self._journal_made.wait()
@@ -126,6 +127,7 @@ class Boot:
         await by_own_thread(check_program)
         kernellog.quiet_console()
         await open_userland()
+        await self._disk.join()
         await self._cluster.rise()
         self._tell("ready")
         # The caller starts the node's services, which the first command may need.
@@ -133,7 +135,7 @@ class Boot:
 
     async def _add_swap(self) -> None:
         has_one = len(Path("/proc/swaps").read_text().splitlines()) > 1
-        if has_one or not Path(self._settings.swap).exists():
+        if has_one or not Path(self._settings.swap).is_block_device():
             return
         try:
             await root.run("mkswap", self._settings.swap)

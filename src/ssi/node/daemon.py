@@ -4,9 +4,8 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 
-from ssi.node import daemonlogs, kernellog, nodefiles, standstill, withdrawal
+from ssi.node import daemonlogs, features, kernellog, nodefiles, standstill, withdrawal
 from ssi.node.address.service import ClusterAddress
 from ssi.node.applets.api import Api
 from ssi.node.applets.fastnode import Fastnode
@@ -34,7 +33,7 @@ from ssi.node.ics.ics import Ics
 from ssi.node.init.descent import Descent
 from ssi.node.init.services import InitServices
 from ssi.node.launcher import Launcher
-from ssi.node.leave import give_up, leave
+from ssi.node.leave import give_up, leave, power_off
 from ssi.node.leveller.service import Leveller
 from ssi.node.local import LocalServer
 from ssi.node.logs import NodeLog
@@ -42,21 +41,27 @@ from ssi.node.members import Members
 from ssi.node.monitor.feed import Feed
 from ssi.node.proc.control import Control
 from ssi.node.proc.service import Proc
+from ssi.node.root import Disk
 from ssi.node.rootlog import RootLog
 from ssi.node.runner import Runner
-from ssi.node.settings import Settings
+from ssi.node.settings import BOOT_ID, MIRROR, Settings
 from ssi.node.shared import Shared
 from ssi.node.space import ProcessSpace
 from ssi.node.streamline import StreamLine
-
-BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-"""Names this boot of the node."""
 
 KNOWN_S = 10.0
 """How long a calling program waits for the cluster's state after a start of ssid."""
 
 
-async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted: bool) -> None:
+def _choose_disk(settings: Settings, cluster: Cluster, host: HostLine) -> Disk:
+    if settings.root != MIRROR:
+        return Disk(settings.root)
+    from ssi.node.mirror.service import MirroredDisk  # noqa: PLC0415 - most nodes need not load it
+
+    return MirroredDisk(settings, cluster, host)
+
+
+async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted: bool) -> None:  # noqa: PLR0915 - only wiring
     """Run the node of `settings` until it is switched off."""
     host = HostLine(await open_line(settings.line))
     boot_id = BOOT_ID.read_text().strip()
@@ -68,9 +73,13 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
         # Without corosync this node is not a member.
         members.on_gone = lambda: give_up(host, "corosync has ended")
         cluster = Cluster(settings.node, boot_id, members, host)
-        boot = Boot(settings, host, members, cluster, group, restarted=restarted)
+        disk = _choose_disk(settings, cluster, host)
+        boot = Boot(settings, host, members, cluster, disk, group, restarted=restarted)
         launcher = Launcher(settings.node)
-        Commands(StreamLine(settings.streams, host), launcher, group)
+        if settings.is_virtual:
+            Commands(StreamLine(settings.streams, host), launcher, group)
+        else:
+            group.create_task(asyncio.to_thread(features.log_missing))
         Console(settings.console, host)
         ics = Ics(settings.node, settings.cluster, boot_id)
         host.hear("key", ics.hear_key)
@@ -116,12 +125,13 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
             # First: the script that ends a service needs /proc.
             await init.close()
             opening.cancel()
-            await leave(host, how)
+            if await leave(host, how, disk) and settings.is_virtual:
+                power_off()  # a machine's warden first tells the other machines
 
         for service in (
             daemonlogs.follow(log, at_end=restarted), kernellog.follow(log, at_end=restarted),
             standstill.watch(), withdrawal.watch(host), host.listen(), cluster.run(), ics.run(),
-            Clocks(cluster, ics).run(), local.run(),
+            Clocks(cluster, ics).run(), local.run(), disk.run(),
         ):  # fmt: skip
             group.create_task(service)
         opening = group.create_task(open_node())

@@ -19,6 +19,7 @@ from ssi.node.logs import NodeLog
 FILES = {
     "corosync": Path("/var/log/cluster/corosync.log"),
     "dlm_controld": Path("/var/log/dlm_controld/dlm_controld.log"),
+    "warden": Path(processes.WARDEN_LOG),
     "daemons": Path(processes.LOG),
 }
 """Each source's log file. All sources append, so a truncated file goes on from its beginning."""

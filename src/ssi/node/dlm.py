@@ -60,8 +60,11 @@ async def wait_ready(node: int, *, within_s: float) -> None:
         raise TimedOut(f"node{node}: dlm_controld gave the kernel no address")
 
 
+def has_lockspace() -> bool:
+    """Tell whether this kernel may hold locks."""
+    return LOCKSPACES.exists() and any(LOCKSPACES.iterdir())
+
+
 async def wait_gone(*, within_s: float) -> bool:
     """Wait until no lockspace is left in the kernel; False if the time is up."""
-    return await wait_until(
-        lambda: not LOCKSPACES.exists() or not any(LOCKSPACES.iterdir()), within_s=within_s
-    )
+    return await wait_until(lambda: not has_lockspace(), within_s=within_s)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The serial line to the host's supervisor: dispatching and sending of messages.
 
-The line is a wire of its own, so that admission works when the network does not. A real machine has
-no such line; there ssh does these things.
+The line is a wire of its own, so that admission works when the network does not. On a real machine
+the line leads to the machine's own warden (ssi.node.machine).
 """
 
 from __future__ import annotations
@@ -32,12 +32,17 @@ def open_raw(path: str) -> int:
 
 async def open_line(path: str) -> Line:
     """Open the serial line at `path`."""
+    return await wrap_line(open_raw(path))
+
+
+async def wrap_line(fd: int) -> Line:
+    """Return the line on an open terminal."""
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(limit=MAX_LINE)
     protocol = asyncio.StreamReaderProtocol(reader)
-    await loop.connect_read_pipe(lambda: protocol, os.fdopen(open_raw(path), "rb", 0))
+    await loop.connect_read_pipe(lambda: protocol, os.fdopen(fd, "rb", 0))
     transport, flow = await loop.connect_write_pipe(
-        asyncio.streams.FlowControlMixin, os.fdopen(open_raw(path), "wb", 0)
+        asyncio.streams.FlowControlMixin, os.fdopen(os.dup(fd), "wb", 0)
     )
     writer = asyncio.StreamWriter(transport, flow, reader, loop)
     # An ssid that died in the middle of a line left the line unterminated.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One node leaves in order: users first, then the root, the locks, the ring, the power."""
+"""One node leaves in order: users first, then the root, the locks, the ring."""
 
 from __future__ import annotations
 
@@ -78,8 +78,8 @@ async def end_userland() -> None:
         await wait_until(lambda: not list_userland(), within_s=STEP_S)
 
 
-async def leave(host: HostLine, how: str) -> None:
-    """Leave the cluster in order and switch off. The host has a deadline of its own.
+async def leave(host: HostLine, how: str, disk: root.Disk) -> bool:
+    """Leave the cluster in order; tell whether that worked. The host has a deadline of its own.
 
     `how` is the whole cluster's action (state.init.How): for a reboot, the host switches the
     virtual nodes on again when all have left.
@@ -97,7 +97,8 @@ async def leave(host: HostLine, how: str) -> None:
     if not (await root.wait_unmounted(within_s=STEP_S) and await dlm.wait_gone(within_s=STEP_S)):
         # Leaving the ring with a lockspace would have us fenced; the host's deadline decides.
         host.say("trouble", text="the root is still in use")
-        return
+        return False
+    await disk.close()
     if pid := find_process("dlm_controld"):
         _signal([pid], signal.SIGTERM)
         await wait_until(lambda: not find_process("dlm_controld"), within_s=STEP_S)
@@ -106,5 +107,4 @@ async def leave(host: HostLine, how: str) -> None:
             await root.run("corosync-cfgtool", "-H")
         await wait_until(lambda: not find_process("corosync"), within_s=STEP_S)
     host.say("phase", name="left")
-    os.sync()
-    power_off()
+    return True

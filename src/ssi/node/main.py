@@ -35,10 +35,10 @@ def start_network(settings: Settings) -> None:
         ["ip", "addr", "replace", address, "broadcast", "+", "dev", settings.interface],
         ["ip", "addr", "replace", address6, "dev", settings.interface],
         ["ip", "link", "set", settings.interface, "up"],
-        # The host decides whether a gateway answers there.
-        ["ip", "route", "replace", "default", "via", GATEWAY],
     ):
         os.waitpid(start_process(argv), 0)
+    if settings.is_virtual:  # the host decides whether a gateway answers there
+        os.waitpid(start_process(["ip", "route", "replace", "default", "via", GATEWAY]), 0)
 
 
 def main() -> int:

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from ssi.node.smallfiles import read_record
 
+WARDEN_LOG = "/var/log/cluster/warden.log"
 LOG = "/run/ssi/daemons.log"
 ON_ROOT = "/sysroot/"
 

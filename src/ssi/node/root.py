@@ -55,6 +55,26 @@ async def run(*argv: str) -> None:
         raise SsiError(f"{' '.join(argv)}: {said or f'exit status {process.returncode}'}")
 
 
+class Disk:
+    """The root's disk, if all nodes share one; ssi.node.mirror has the other kind."""
+
+    def __init__(self, device: str) -> None:
+        self._name = device
+
+    async def run(self) -> None:
+        """Keep the disk reachable."""
+
+    async def open(self) -> str:
+        """Return the device to mount."""
+        return self._name
+
+    async def join(self) -> None:
+        """Note that this node has mounted the root."""
+
+    async def close(self) -> None:
+        """Note that this node has unmounted the root."""
+
+
 class NoJournal(SsiError):
     """The file system has a journal for each mounted node already, and none for us."""
 
@@ -135,6 +155,8 @@ def _release_loops() -> None:
 
 async def leave_root() -> None:
     """Unmount the root. No userland process may be left."""
+    if is_mounted():  # the unmount of Linux 6.12's gfs2 may drop unwritten data
+        await run("sync", "-f", os.fspath(SYSROOT))
     if is_mounted(USERLAND):
         await run("umount", os.fspath(USERLAND))
     with contextlib.suppress(OSError):  # the host's deadline decides

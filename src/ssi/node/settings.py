@@ -11,6 +11,13 @@ from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+"""Names this boot of the node."""
+
+MIRROR = "mirror"
+OF_WARDEN = Path("/run/warden/settings")
+"""The devices that a machine's warden has found, in the words of the command line."""
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Settings:
@@ -20,6 +27,12 @@ class Settings:
     cluster: str = "ssi"
     token_ms: int = 1000
     root: str = "/dev/ubda"
+    """A device, or MIRROR."""
+    half: str = ""
+    """A storage node's half of the mirror."""
+    alone: str = ""
+    """Set by an administrator who knows that the other half is lost."""
+    platform: str = "virtual"
     swap: str = "/dev/ubdb"
     line: str = "/dev/ttyS0"
     streams: str = "/dev/ttyS2"
@@ -27,6 +40,11 @@ class Settings:
     interface: str = "vec0"
     address: str = CLUSTER_ADDRESS
     """The cluster addresses, separated by commas."""
+
+    @property
+    def is_virtual(self) -> bool:
+        """Whether a supervisor runs this node; a machine has its own warden instead."""
+        return self.platform == "virtual"
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -52,4 +70,5 @@ def parse_settings(cmdline: str) -> Settings:
 
 def read_settings() -> Settings:
     """Return the settings of the running kernel."""
-    return parse_settings(Path("/proc/cmdline").read_text())
+    found = OF_WARDEN.read_text() if OF_WARDEN.exists() else ""
+    return parse_settings(f"{found} {Path('/proc/cmdline').read_text()}")

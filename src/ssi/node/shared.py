@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 
+from ssi.node import features
 from ssi.node.cluster import Cluster
 from ssi.node.devfs.service import Devices
 from ssi.node.fifo.service import Fifos
@@ -30,18 +31,19 @@ class Shared:
         Programs(space.asking, ics, space.device)
         UnixSockets(cluster, ics, space.porter, space.asking, space.device)
         taking = Taking(cluster, space.porter)
-        self._parts = (
-            taking,
-            Fifos(cluster, ics, space.porter, space.asking, space.device),
-            devices,
-            Futexes(space.asking, ics, launcher),
-            Notices(cluster, space.asking, ics),
-            Ipc(cluster, ics, space, taking),
-            Queues(cluster, ics, launcher, space.porter, space.asking, space.device, taking),
-        )
+        fifos = Fifos(cluster, ics, space.porter, space.asking, space.device)
+        self._parts = [taking.run, fifos.run, devices.run]
+        if features.FUTEXES:
+            self._parts.append(Futexes(space.asking, ics, launcher).run)
+        if features.NOTICES:
+            self._parts.append(Notices(cluster, space.asking, ics).run)
+        if features.IPC:
+            self._parts.append(Ipc(cluster, ics, space, taking).run)
+        queues = Queues(cluster, ics, launcher, space.porter, space.asking, space.device, taking)
+        self._parts.append(queues.run)
 
     async def run(self) -> None:
         """Run all services, once the root is mounted, until cancelled."""
         async with asyncio.TaskGroup() as group:
             for part in self._parts:
-                group.create_task(part.run())
+                group.create_task(part())

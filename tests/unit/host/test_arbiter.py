@@ -16,7 +16,7 @@ from hypothesis.stateful import (
     rule,
 )
 
-from ssi.host.cluster.arbiter import Arbiter, Order, Verdict
+from ssi.common.arbiter import Arbiter, Order, Verdict
 
 nodes = st.integers(1, 6)
 sides = st.integers(0, 2)

@@ -100,7 +100,7 @@ class Members:
         return [slot.state_in(self.state.view) for slot in self.keepalive.slots]
 
 
-def program(name: str = "a", **fields: Any) -> Program:  # noqa: ANN401
+def program(name: str = "a", **fields: Any) -> Program:
     return dataclasses.replace(Program(name, f"/bin/{name}"), **fields)
 
 

@@ -87,7 +87,7 @@ class Programs:
         for name in ("tell", "onall", "cluster", "clusternode_num", "clusternode_shutdown"):
             (top / name).symlink_to(self.command)
 
-    def run(self, *argv: str, **options: Any) -> subprocess.CompletedProcess[bytes]:  # noqa: ANN401
+    def run(self, *argv: str, **options: Any) -> subprocess.CompletedProcess[bytes]:
         """Run a command."""
         argv = (f"{self.top}/{argv[0]}", *argv[1:])
         return subprocess.run(argv, capture_output=True, timeout=20, check=False, **options)

@@ -1,17 +1,21 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Writes cpio archives in the format newc, which the kernel unpacks into RAM at its start."""
+"""cpio archives in the format newc, which the kernel unpacks into RAM at its start."""
 
 from __future__ import annotations
 
 import dataclasses
 import stat
-from collections.abc import Callable, Iterable
+import struct
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from pathlib import PurePath
 from typing import Protocol
 
 from ssi.common.errors import BuildError
 
 MAGIC = b"070701"
 TRAILER = "TRAILER!!!"
+HEAD = 110
 ALIGN = 4
 MAX_SIZE = 0xFFFFFFFF
 
@@ -82,3 +86,23 @@ def write_archive(entries: Iterable[Entry], sink: Sink) -> int:
         size += sink.write(render_entry(entry, inode))
     size += sink.write(render_entry(Entry(TRAILER, 0), 0))
     return size
+
+
+def read_archive(data: bytes) -> Iterator[Entry]:
+    """Yield the entries of an archive that `write_archive` has written."""
+    start = 0
+    while True:
+        head = bytes.fromhex(data[start + len(MAGIC) : start + HEAD].decode())
+        mode, size, major, minor, length = struct.unpack(">4xI16xI8xIII4x", head)
+        name = data[start + HEAD : start + HEAD + length - 1].decode()
+        if name == TRAILER:
+            return
+        start += HEAD + length + len(_pad(HEAD + length))
+        yield Entry(f"/{name}", mode, partial(bytes, data[start : start + size]), (major, minor))
+        start += size + len(_pad(size))
+
+
+def add_folders(entries: Mapping[str, Entry]) -> list[Entry]:
+    """Return `entries` with the folders that they need."""
+    folders = {str(parent) for path in entries for parent in PurePath(path).parents} - {"/"}
+    return [*entries.values(), *map(make_folder, folders - entries.keys())]

@@ -6,6 +6,7 @@ This system is the nodes' userland: there cluster_mkinitrd runs this module, als
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import py_compile
@@ -73,19 +74,21 @@ class Manifest:
     links: tuple[tuple[str, str], ...]
     modules: tuple[str, ...]
     without: frozenset[str]
+    optional: tuple[str, ...] = ()
 
     @classmethod
     def from_toml(cls, text: str) -> Manifest:
         """Read manifest.toml."""
         table = tomllib.loads(text)
         python = table.pop("python")
-        known = {"busybox", "programs", "libraries", "folders", "links"}
+        known = {"busybox", "programs", "optional", "libraries", "folders", "links"}
         if unknown := (table.keys() - known) | (python.keys() - {"modules", "without"}):
             raise UsageError(f"manifest.toml: unknown key {min(unknown)}")
         return cls(
             table["busybox"], tuple(table["programs"]), tuple(table["libraries"]),
             tuple(table["folders"]), tuple(table["links"].items()),
             tuple(python["modules"]), frozenset(python["without"]),
+            tuple(table.get("optional", ())),
         )  # fmt: skip
 
 
@@ -96,7 +99,7 @@ def check_kernel_version(text: str) -> str:
     return text
 
 
-def _place(path: str) -> str:
+def real_place(path: str) -> str:
     """Return where `path` really is, as /bin and the like are links into /usr."""
     relative = path.lstrip("/")
     return f"/usr/{relative}" if relative.startswith(MERGED) else f"/{relative}"
@@ -118,7 +121,7 @@ class RamdiskBuilder:
         self._elf: list[Path] = []
 
     def _add(self, entry: cpio.Entry) -> None:
-        path = _place(entry.path)
+        path = real_place(entry.path)
         self._entries.setdefault(path, dataclasses.replace(entry, path=path))
 
     def _add_elf(self, path: Path, target: str = "") -> None:
@@ -135,7 +138,7 @@ class RamdiskBuilder:
         self._add_elf(Path(NO_SYSLOG))
         self._add_libraries()
         self._add_frame()
-        return self._with_folders()
+        return cpio.add_folders(self._entries)
 
     def _add_release(self, kernel: str | None) -> None:
         release = Path("/etc/os-release")
@@ -155,8 +158,11 @@ class RamdiskBuilder:
 
     def _add_programs(self) -> None:
         for name in self._manifest.programs:
-            self._add_elf(_find_program(name))
-        busybox = _find_program(self._manifest.busybox)
+            self._add_elf(find_program(name))
+        for name in self._manifest.optional:
+            with contextlib.suppress(BuildError):
+                self._add_elf(find_program(name))
+        busybox = find_program(self._manifest.busybox)
         self._add_elf(busybox, "/usr/bin/busybox")
         taken = {Path(name).name for name in self._manifest.programs}
         for applet in _run(busybox, "--list-full").split():
@@ -218,13 +224,6 @@ class RamdiskBuilder:
         self._add(cpio.make_character_device("/dev/console", 5, 1))
         self._add(cpio.make_character_device("/dev/null", 1, 3, 0o666))
 
-    def _with_folders(self) -> list[cpio.Entry]:
-        for path in list(self._entries):
-            for parent in map(os.fspath, Path(path).parents):
-                if parent != "/":
-                    self._entries.setdefault(parent, cpio.make_folder(parent))
-        return list(self._entries.values())
-
 
 def _run(*argv: str | Path) -> str:
     done = subprocess.run(argv, capture_output=True, text=True, check=False)
@@ -233,7 +232,8 @@ def _run(*argv: str | Path) -> str:
     return done.stdout
 
 
-def _find_program(name: str) -> Path:
+def find_program(name: str) -> Path:
+    """Return a program of this system, or raise BuildError."""
     found = shutil.which(name, path=PROGRAM_FOLDERS)
     if not found:
         raise BuildError(f"the userland has no program {name}, which the ramdisk needs")

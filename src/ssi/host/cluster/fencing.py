@@ -7,11 +7,11 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection
 
+from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import get_int, get_text
-from ssi.host.cluster.arbiter import Arbiter, Verdict
 from ssi.host.cluster.member import Member
 
 logger = logging.getLogger(__name__)

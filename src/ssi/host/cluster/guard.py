@@ -18,6 +18,7 @@ import signal
 import sys
 from pathlib import Path
 
+from ssi.host.cluster.halves import merge_halves
 from ssi.host.cluster.rundir import remove_runtime
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.uml.process import become_subreaper
@@ -63,6 +64,7 @@ def main() -> int:
     _, status = os.waitpid(pid, 0)
     _end_all()
     remove_runtime(place)
+    merge_halves(place)
     return os.waitstatus_to_exitcode(status)
 
 

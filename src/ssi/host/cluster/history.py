@@ -63,16 +63,17 @@ class _Log:
 class History:
     """The logs of a cluster, or of some of its nodes."""
 
-    def __init__(self, place: ClusterPlace, nodes: Collection[int]) -> None:
-        """Without `nodes`, read the logs of all nodes and of the supervisor."""
-        self._place = place
+    def __init__(self, place: ClusterPlace | None, nodes: Collection[int]) -> None:
+        """Without `nodes`, read all logs; without a `place`, the logs on a machine's root."""
+        self._folder = place.logs if place else Path("/cluster")
+        self._pattern = "*.log" if place else "node*/var/log/cluster/*.log"
         self._nodes = nodes
         self._logs: dict[Path, _Log] = {}
 
     def _find(self) -> None:
         """Open logs that are new."""
-        for path in sorted(self._place.logs.glob("*.log")):
-            found = re.fullmatch("node([0-9]{1,3})", path.stem)
+        for path in sorted(self._folder.glob(self._pattern)):
+            found = re.match("node([0-9]{1,3})[./]", str(path.relative_to(self._folder)))
             node = int(found[1]) if found else HOST
             if path in self._logs or (self._nodes and node not in self._nodes):
                 continue
@@ -109,7 +110,7 @@ class History:
 
         Raises BrokenPipeError when the descriptor `output` loses its reader.
         """
-        with contextlib.closing(Watch([self._place.logs])) as watch:
+        with contextlib.closing(Watch([self._folder])) as watch:
             yield from self._follow(watch, output)
 
     def _follow(self, watch: Watch, output: int) -> Iterator[list[LogLine]]:
@@ -119,7 +120,7 @@ class History:
         waiting: list[LogLine] = []
         while True:
             watch.clear()  # before reading, so that any later change wakes the poll
-            if not self._place.logs.is_dir():
+            if not self._folder.is_dir():
                 return
             waiting = sorted(waiting + self.read(), key=lambda line: line.time_us)
             settled_us = now_us() - SETTLE_MS * 1000

@@ -19,6 +19,7 @@ from ssi.common.errors import SsiError
 from ssi.common.rotating import older
 from ssi.host.build.installer import Installation, install
 from ssi.host.cluster.client import Hear, ask
+from ssi.host.cluster.halves import merge_halves, split_root
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.member import read_tail
 from ssi.host.cluster.rundir import make_runtime, remove_runtime
@@ -48,6 +49,7 @@ class StartRequest:
     publish: tuple[str, ...] = ()
     guarded: bool = False
     addresses: tuple[str, ...] = (CLUSTER_ADDRESS,)
+    disks: int = 1
     software: Path | None = None
     """The tar with our own files in a root; None if `ramdisk` does not match that tar."""
 
@@ -161,7 +163,7 @@ def _write_spec(place: ClusterPlace, request: StartRequest, source: str, softwar
         id=place.id, kernel=request.kernel.resolve(), ramdisk=request.ramdisk.resolve(),
         root_source=source, memory_mib=request.memory_mib, swap_mib=request.swap_mib,
         token_ms=request.token_ms, publish=request.publish,
-        guarded=request.guarded, addresses=request.addresses,
+        guarded=request.guarded, addresses=request.addresses, disks=request.disks,
         software=_describe(request.software) if request.software else software,
     )  # fmt: skip
     partial = place.spec.with_suffix(".partial")
@@ -272,10 +274,13 @@ def start_cluster(
             )
         # The kernels of leftover nodes would write to the same root.
         ended = len(list(end_strays(place)))
+        merge_halves(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
         root = held.enter_context(_claimed_root(place))
         renewed = _renew_software(place, request, software)
         _write_spec(place, request, source, software)
+        if request.disks > 1:
+            split_root(place)
         with explain_full_disk(place.key):
             make_key(place)
         undo.callback(remove_runtime, place)

@@ -39,6 +39,8 @@ class ClusterSpec:
     root that an older version has made."""
     addresses: tuple[str, ...] = (CLUSTER_ADDRESS,)
     """The cluster addresses, which belong to no single node."""
+    disks: int = 1
+    """1: all nodes share a disk; 2: the storage nodes mirror their own disks."""
 
     def to_json(self) -> str:
         """Return the spec in the format of from_json."""
@@ -117,6 +119,10 @@ class ClusterPlace:
     def groups(self) -> Path:
         """Process groups of the nodes, a line each, for `ssi clean`."""
         return self.runtime / "groups"
+
+    def half(self, node: int) -> Path:
+        """Return a storage node's disk."""
+        return self.root if node == 1 else self.state / f"half_{node}.img"
 
     def swap(self, node: int) -> Path:
         return self.state / f"swap_{node}"

@@ -10,13 +10,15 @@ import os
 import socket
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from pathlib import Path
 
 from ssi.common.addresses import CLUSTER_ADDRESS, is_cluster_address
+from ssi.common.arbiter import Arbiter
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
+from ssi.common.half import STORAGE_NODES
 from ssi.common.nodes import MAX_NODE, fold_nodes
 from ssi.common.wire import Message, get_flag, get_int, get_ints, get_text, get_texts, put_bytes
-from ssi.host.cluster.arbiter import Arbiter
 from ssi.host.cluster.fencing import Fencing
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
@@ -197,11 +199,11 @@ class Supervisor:
             log.unlink(missing_ok=True)
         self._runs += 1
         spec = NodeSpec(
-            node=node, kernel=self.spec.kernel, ramdisk=self.spec.ramdisk, root=self.place.root,
+            node=node, kernel=self.spec.kernel, ramdisk=self.spec.ramdisk, root=self._disk_of(node),
             swap=self.place.swap(node), memory_mib=self.spec.memory_mib,
             umid=f"n{node}-{os.getpid()}-{self._runs}", uml_dir=self.place.runtime / "uml",
             guarded=self.spec.guarded,
-            extra=tuple(self._list_words()),
+            extra=tuple(self._list_words(node)),
         )  # fmt: skip
         running: asyncio.Future[Member] = asyncio.get_running_loop().create_future()
         network = await self.switch.attach(node)
@@ -250,9 +252,18 @@ class Supervisor:
             if member is not None and self.members.get(node) is member:
                 self._remove(member, status)
 
-    def _list_words(self) -> Iterator[str]:
+    def _disk_of(self, node: int) -> Path | None:
+        if self.spec.disks == 1:
+            return self.place.root
+        return self.place.half(node) if node in STORAGE_NODES else None
+
+    def _list_words(self, node: int) -> Iterator[str]:
         """Yield the cluster's parameters for the nodes' kernel command lines."""
         yield f"ssi.token_ms={self.spec.token_ms}"
+        if self.spec.disks > 1:
+            yield "ssi.root=mirror"
+            if node in STORAGE_NODES:
+                yield "ssi.half=/dev/ubda"
         # A ramdisk of an older version does not know the word.
         if self.spec.addresses != (CLUSTER_ADDRESS,):
             yield f"ssi.address={','.join(self.spec.addresses)}"

@@ -17,7 +17,7 @@ class NodeSpec:
     node: int
     kernel: Path
     ramdisk: Path
-    root: Path
+    root: Path | None
     swap: Path
     memory_mib: int
     umid: str
@@ -52,7 +52,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         f"uml_dir={spec.uml_dir}",
         f"initrd={spec.ramdisk}",
         # c: several nodes write to the disk; DLM coordinates their writes.
-        f"ubd0c={spec.root}",
+        *([f"ubd0c={spec.root}"] if spec.root else []),
         f"ubd1={spec.swap}",
         wire_argument(spec.node, wires.network),
         "con=null", "con0=" + ",".join(f"fd:{end}" for end in wires.console),

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import json
 import time
@@ -11,7 +12,9 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from ssi.common.addresses import CLUSTER_ADDRESS, node_address
 from ssi.common.errors import SsiError, UsageError
+from ssi.common.half import STORAGE_NODES
 from ssi.common.nodes import fold_nodes, parse_node
+from ssi.node import features
 from ssi.node.address.conf import FILE
 from ssi.node.applets.arguments import Parser, parsed
 from ssi.node.applets.rights import check_root
@@ -97,6 +100,10 @@ class Query:
     async def cluster(self, words: Namespace, _: Request, output: Output) -> int:
         """Show the members, all nodes, or one node."""
         view = self._cluster.state.view
+        if words.topic:
+            rows = await _list_features() if words.topic == "features" else self._list_disks()
+            table = render_table([key.upper() for key in rows[0]], (row.values() for row in rows))
+            return await _emit(output, words, rows, table)
         if words.V is not None:
             details = dict(_details(view, parse_node(words.V)))
             text = "".join(f"{key}: {value}\n" for key, value in details.items())
@@ -118,6 +125,14 @@ class Query:
             "pending_events": len(view.events),
         }  # fmt: skip
         return await _emit(output, words, summary, f"{fold_nodes(members)}\n")
+
+    def _list_disks(self) -> list[dict[str, object]]:
+        view, mirror = self._cluster.state.view, self._cluster.state.mirror
+        if not mirror.whole:
+            return [{"node": "all", "state": "shared"}]
+        states = dict.fromkeys(view.alive, "incomplete")
+        states.update(zip(mirror.list_whole(view), ("leader", "whole"), strict=False))
+        return [{"node": node, "state": states.get(node, "missing")} for node in STORAGE_NODES]
 
     async def _show_addresses(self, words: Namespace, output: Output) -> int:
         """Show the cluster addresses, and the faults in /etc/cvip.conf."""
@@ -163,6 +178,14 @@ class Query:
         return 0
 
 
+async def _list_features() -> list[dict[str, object]]:
+    await asyncio.to_thread(features.list_missing)
+    return [
+        {"feature": one.name, "present": _yes(one), "effect": "" if one else one.without}
+        for one in features.ALL
+    ]
+
+
 async def _emit(output: Output, words: Namespace, value: object, text: str) -> int:
     await output.write(json.dumps(value, indent=2) + "\n" if words.json else text)
     return 0
@@ -192,6 +215,10 @@ def _cluster_parser() -> Parser:
     more.add_argument(
         "-a", dest="addresses", action="store_true",
         help="show the cluster's addresses, and the nodes that serve them",
+    )  # fmt: skip
+    more.add_argument(
+        "topic", nargs="?", choices=("features", "disks"),
+        help="show the features of this node's kernel, or the halves of a mirrored root",
     )  # fmt: skip
     more.add_argument("-V", metavar="NODE", help="show all that is known of NODE")
     return parser

@@ -33,7 +33,7 @@ DROP, ACCEPT = 0, 1
 FIRST = 8
 """The number of a register of 4 bytes; others follow."""
 
-_MARK, _DEVICE, _FAMILY, _PROTOCOL = 3, 4, 15, 16
+_MARK, _DEVICE, _USER, _FAMILY, _PROTOCOL = 3, 4, 10, 15, 16
 _MARK_SIZE = 4
 
 
@@ -156,11 +156,17 @@ def is_family(family: socket.AddressFamily) -> bytes:
 
 def judge_marked(mark: int, verdict: int) -> bytes:
     """End the chain with ACCEPT or DROP for a packet that has this mark."""
-    return (
-        load_mark(FIRST)
-        + equal(FIRST, struct.pack("=I", mark))
-        + _express("immediate", number(1, 0), nest(2, nest(2, number(1, verdict))))
-    )
+    return load_mark(FIRST) + equal(FIRST, struct.pack("=I", mark)) + _judge(verdict)
+
+
+def drop_unless_root() -> bytes:
+    """Drop a packet whose socket belongs to another user than root."""
+    differs = _express("cmp", number(1, FIRST), number(2, 1), nest(3, attribute(_VALUE, bytes(4))))
+    return _express("meta", number(1, FIRST), number(2, _USER)) + differs + _judge(DROP)
+
+
+def _judge(verdict: int) -> bytes:
+    return _express("immediate", number(1, 0), nest(2, nest(2, number(1, verdict))))
 
 
 def set_mark(register: int) -> bytes:

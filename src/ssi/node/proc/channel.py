@@ -16,6 +16,7 @@ import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ssi.common.errors import ProtocolError
+from ssi.node import features
 from ssi.node.proc import fuse
 from ssi.node.proc.fuse import ERESTARTSYS, UNANSWERED, Op, Request
 
@@ -144,7 +145,8 @@ class Channel:
         task = self._writes.get(unique)
         if task and not task.done():
             task.cancel()
-            self._reply(fuse.pack_reply(unique, error=ERESTARTSYS))
+            error = ERESTARTSYS if features.MOUNTS else errno.EINTR
+            self._reply(fuse.pack_reply(unique, error=error))
 
     def _end(self, error: OSError) -> None:
         asyncio.get_running_loop().remove_reader(self._fd)

@@ -47,6 +47,7 @@ UNANSWERED = frozenset({Op.FORGET, Op.BATCH_FORGET})
 
 MINOR = 45
 ROOT = 1
+DIRECT_IO = 1
 BUFFER = 1 << 18
 """Bytes of the largest request, with room to spare: the kernel wants 8 KiB at least."""
 
@@ -233,9 +234,9 @@ def pack_attributes(attributes: Attributes, valid_s: float) -> bytes:
     return _ATTR_OUT.pack(seconds, rest, 0) + attributes.pack()
 
 
-def pack_open(handle: int) -> bytes:
-    """Return the answer to OPENDIR."""
-    return _OPEN_OUT.pack(handle, 0, 0)
+def pack_open(handle: int, flags: int = 0) -> bytes:
+    """Return the answer to OPEN or OPENDIR."""
+    return _OPEN_OUT.pack(handle, flags, 0)
 
 
 def pack_written(size: int) -> bytes:

@@ -11,6 +11,7 @@ import os
 import threading
 
 from ssi.common.errors import SsiError
+from ssi.node import features
 from ssi.node.launcher import Launcher
 from ssi.node.proc.channel import Channel
 from ssi.node.root import USERLAND
@@ -48,6 +49,8 @@ QUEUES = Mount("/dev/mqueue", "mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, 0o4177
 
 async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
     """Return the channel of `mount`, reusing an earlier ssid's; None if the mount fails."""
+    if not features.MOUNTS and mount is not PROC:
+        return None
     await launcher.wait_connected()
     sign = f"{mount.key}-mounted"
     kept, mounted = (launcher.kept.pop(key, None) for key in (mount.key, sign))
@@ -98,9 +101,10 @@ def _mount(mount: Mount, fd: int) -> None:
     while libc.umount2(path, MNT_DETACH) == 0:
         pass
     options = (
-        f"fd={fd},rootmode={mount.mode:o},user_id=0,group_id=0,allow_other,default_permissions,"
-        f"elsewhere={mount.behind}"
+        f"fd={fd},rootmode={mount.mode:o},user_id=0,group_id=0,allow_other,default_permissions"
     )
+    if features.MOUNTS:
+        options += f",elsewhere={mount.behind}"
     try:
         failed = libc.mount(mount.key.encode(), path, b"fuse", mount.flags, options.encode())
         _check(failed, f"mounting {mount.path}")

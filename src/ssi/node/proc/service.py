@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import resource
 
+from ssi.node import features
 from ssi.node.cluster import Cluster
 from ssi.node.ics.ics import Ics
 from ssi.node.launcher import Launcher
@@ -13,6 +14,7 @@ from ssi.node.proc.control import Control
 from ssi.node.proc.files import Files
 from ssi.node.proc.mount import PROC, open_channel
 from ssi.node.proc.own import Own
+from ssi.node.proc.stock import StockTree
 from ssi.node.proc.system import System
 from ssi.node.proc.sysvipc import Sysvipc
 from ssi.node.proc.table import Table
@@ -52,7 +54,7 @@ class Proc:
             await channel.forget(fuse.pack_forget(fuse.ROOT, str(pid)))
 
         self._places.on_move.append(forget)
-        tree = Tree(
+        tree = (Tree if features.MOUNTS else StockTree)(
             self._table, self._files, self._system, self._places, self._control,
             channel.notify, restarted=channel.restarted,
         )  # fmt: skip

@@ -146,7 +146,10 @@ def describe_one(pid: int, fd: int, flags: int) -> Descriptor:
     if stat.S_ISDIR(status.st_mode) and is_on_root(path, status):
         return Descriptor(fd, kept, path, status.st_ino)
     if stat.S_ISREG(status.st_mode) and is_on_root(path, status):
-        return Descriptor(fd, kept, path, status.st_ino, positions.share_of(pid, fd))
+        # A stock kernel shares no position: the file stays here, as a pipe does.
+        position = positions.share_of(pid, fd)
+        if position or kept & os.O_PATH:
+            return Descriptor(fd, kept, path, status.st_ino, position)
     return Descriptor(fd, kept)
 
 

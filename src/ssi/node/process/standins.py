@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from ssi.common.errors import SsiError
+from ssi.node import features
 from ssi.node.launcher import LEADS, STAYS, Launcher, Program
 from ssi.node.pids import any_pid, origin_of
 from ssi.node.process.jobcontrol import list_group, session_of
@@ -122,7 +123,7 @@ class StandIns:
     async def _have_visitors(self, devices: int) -> Launcher:
         """Find or start the visitors' stand-in for a node's /dev; raises OSError, SsiError."""
         if devices not in self._visitors:
-            program = Program([], {}, cwd=home_folder(devices), visitors=True)
+            program = Program([], {}, cwd=home_folder(devices), visitors=bool(features.MOUNTS))
             self._visitors[devices] = await self._start(
                 self._launcher, f"{VISITORS}{devices}", program
             )

@@ -11,6 +11,7 @@ from ssi.node.state.addresses import Addresses
 from ssi.node.state.init import Init
 from ssi.node.state.keepalive import Keepalive
 from ssi.node.state.listeners import Listeners
+from ssi.node.state.mirror import Mirror
 from ssi.node.state.objects import Objects
 from ssi.node.state.registers import Registers
 from ssi.node.state.replica import Machine
@@ -31,6 +32,7 @@ class State:
     keepalive: Keepalive = dataclasses.field(default_factory=Keepalive)
     listeners: Listeners = dataclasses.field(default_factory=Listeners)
     addresses: Addresses = dataclasses.field(default_factory=Addresses)
+    mirror: Mirror = dataclasses.field(default_factory=Mirror)
     timeline: Timeline = dataclasses.field(default_factory=Timeline)
 
 

@@ -25,7 +25,7 @@ IDLE = Load(0.0, 1, 1.0, 1000, 800)
 LONG = Job(40000, 1.0, 60.0, 60.0, 10)
 
 
-def busy(wanted: float, **changes: Any) -> Load:  # noqa: ANN401
+def busy(wanted: float, **changes: Any) -> Load:
     return dataclasses.replace(IDLE, wanted=wanted, **changes)
 
 

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi addnode`: add a real machine to the cluster.
+
+On a node, the command prints an invitation and waits. On the new machine, --join takes that
+invitation. A machine without a system boots over the network instead: --pxe.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import fcntl
+import ipaddress
+import os
+import subprocess
+import time
+
+from ssi import api
+from ssi.cli.create import add_machine_options, administering, read_wishes
+from ssi.cli.output import finish_output, print_line
+from ssi.cli.progress import reporting
+from ssi.common.errors import SsiError, TimedOut
+from ssi.common.machine import Charter, Machine, Outside
+from ssi.common.nodes import MAX_NODE
+from ssi.host.paths import CHARTER
+from ssi.machine import invitation, netboot, table
+from ssi.machine.install import Installer, check_storage
+from ssi.machine.invitation import Invitation
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    way = parser.add_mutually_exclusive_group()
+    way.add_argument("--join", metavar="CODE", type=Invitation.parse,
+                     help="make this machine the invited node")  # fmt: skip
+    way.add_argument("--pxe", metavar="MAC", type=table.parse_mac,
+                     help="boot the machine with this card on the interconnect; anybody on that "
+                          "network can read the cluster's keys meanwhile")  # fmt: skip
+    way.add_argument("--serve", action="store_true",
+                     help="serve the boots of all such machines, without an end")  # fmt: skip
+    parser.add_argument("--outside", metavar="MAC", type=table.parse_mac,
+                        help="with --pxe: the card of the users' side, for DHCP")  # fmt: skip
+    parser.add_argument("--minutes", type=float, default=10, help="the invitation's time (10)")
+    add_machine_options(parser)
+
+
+def _choose_number(mac: str | None) -> int:
+    rows = table.read_rows()
+    for row in rows.values():
+        if row.mac == mac and row.device:
+            raise SsiError(f"that machine is node{row.node}, and boots from its own disk")
+        if row.mac == mac:
+            return row.node
+    for node in range(1, MAX_NODE + 1):
+        if node not in rows:
+            return node
+    raise SsiError(f"the cluster has {MAX_NODE} nodes already")
+
+
+def _invite(charter: Charter, node: int, minutes: float) -> None:
+    invited = Invitation(ipaddress.IPv4Interface(charter.interface_of(api.node_number())), node)
+
+    def announce() -> None:
+        print_line(f"Within {minutes:g} minutes, run on the new machine:")
+        print_line(f"ssi-addnode --join {invited} --interconnect INTERFACE")
+        finish_output()
+
+    asyncio.run(invitation.offer(invited, charter, 60 * minutes, announce))
+    print_line(f"node{node} has the cluster's keys")
+
+
+def _boot(charter: Charter, node: int, args: argparse.Namespace) -> None:
+    bmc = read_wishes(args).bmc
+    check_storage(node, shared=bool(charter.disk), has_half=False, has_bmc=bool(bmc))
+    netboot.add_files(Machine(charter, node, args.pxe, args.outside and Outside(args.outside), bmc))
+    table.replace_row(node, table.Row(node, charter.address_of(node), args.pxe))
+    until_s = time.monotonic() + 60 * args.minutes
+    with subprocess.Popen(netboot.server_argv(charter, api.node_number())) as server:
+        try:
+            print_line(f"Within {args.minutes:g} minutes, boot the new machine from its network")
+            finish_output()
+            while node not in api.membership().members:
+                if server.poll() is not None:
+                    raise SsiError("dnsmasq has ended")
+                if time.monotonic() > until_s:
+                    raise TimedOut(f"the invitation has ended, and node{node} is not up")
+                time.sleep(1)
+        finally:
+            server.terminate()
+    print_line(f"node{node} is up")
+
+
+def _add(args: argparse.Namespace) -> None:
+    charter = table.read_charter()
+    if args.serve:
+        argv = netboot.server_argv(charter, api.node_number())
+        os.execvp(argv[0], argv)
+    with CHARTER.open() as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise SsiError("another invitation is open") from None
+        if args.pxe:
+            _boot(charter, _choose_number(args.pxe), args)
+        else:
+            _invite(charter, _choose_number(None), args.minutes)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Invite a machine, or accept an invitation."""
+    with administering():
+        if not args.join:
+            _add(args)
+            return 0
+        wishes = read_wishes(args)
+        with reporting() as report:
+            Installer(wishes, report).join(args.join)
+    print_line(f"After a reboot this machine is node{args.join.node}")
+    return 0

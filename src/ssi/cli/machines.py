@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The verbs for a cluster of real machines, which has no supervisor: the cluster itself answers."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shlex
+import signal
+import subprocess
+from collections.abc import Sequence
+from typing import NoReturn
+
+from ssi import api
+from ssi.cli.output import print_json, print_line
+from ssi.cli.request import ALL, read_nodes
+from ssi.common.errors import NodeLost, SsiError, UsageError
+from ssi.common.nodes import fold_nodes
+from ssi.machine import table
+
+
+def _become(*argv: str) -> NoReturn:
+    for number in signal.SIGPIPE, signal.SIGXFSZ:  # Python ignores both
+        signal.signal(number, signal.SIG_DFL)
+    try:
+        os.execvp(argv[0], argv)
+    except OSError as error:
+        raise SsiError(f"{argv[0]}: {error.strerror}") from error
+
+
+def run_by_ssh(host: str, words: Sequence[str], args: argparse.Namespace) -> NoReturn:
+    """Run the verb on a node of another cluster."""
+    has_terminal = words[0] == "console" or getattr(args, "terminal", False)
+    options = ["-t"] * has_terminal + ["-n"] * getattr(args, "no_input", False)
+    _become("ssh", *options, "--", host, shlex.join(["ssi", *words]))
+
+
+def _find_up(words: Sequence[str]) -> set[int]:
+    members = set(api.membership().members)
+    nodes = {node for word in words for node in (members if word == ALL else read_nodes(word))}
+    if nodes - members:
+        raise NodeLost(f"node {fold_nodes(nodes - members)} is not up")
+    return nodes
+
+
+def refuse_last_half(leaving: set[int]) -> None:
+    """Raise SsiError if the nodes that stay would have no root."""
+    disks = json.loads(subprocess.check_output(["cluster", "disks", "--json"]))
+    whole = {disk["node"] for disk in disks if disk["state"] in {"shared", "leader", "whole"}}
+    if whole <= leaving and set(api.membership().members) - leaving:
+        raise SsiError("no whole half of the root would be left", hint="see `cluster disks`")
+
+
+def _list(args: argparse.Namespace) -> int:
+    states = {node.number: node.state for node in api.nodes()}
+    rows = [
+        {"node": node, "state": states.get(node, "NEVERUP"), "address": row.address, "mac": row.mac}
+        for node, row in sorted(table.read_rows().items())
+    ]
+    if args.json:
+        print_json([{"id": api.cluster_name(), "state": "running", "nodes": rows}])
+        return 0
+    from ssi.cli.table import print_table  # noqa: PLC0415 - the other verbs need not load rich
+
+    print_table(
+        [{key: str(value) for key, value in row.items()} for row in rows],
+        {"node": "Node", "state": "State", "address": "Interconnect", "mac": "Card"},
+    )
+    return 0
+
+
+def _execute(args: argparse.Namespace) -> int:
+    nodes = _find_up([args.node])
+    argv = args.argv[1:] if args.argv[:1] == ["--"] else args.argv
+    if args.ramdisk:
+        raise UsageError("--ramdisk is for virtual nodes", hint="see ssi_shell in machines.md")
+    if args.no_input:
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    limit = ("timeout", "--foreground", str(args.timeout)) if args.timeout else ()
+    how = ("onall", "-n") if len(nodes) > 1 else ("onnode",)
+    _become(*limit, *how, fold_nodes(nodes), "--", *argv)
+
+
+def _log_in(args: argparse.Namespace) -> int:
+    [node] = _find_up([str(args.node)])
+    _become("onnode", "-p", str(node), os.environ.get("SHELL", "/bin/sh"), "-l")
+
+
+def _stop(args: argparse.Namespace) -> int:
+    nodes = _find_up(args.words or [ALL])
+    if nodes == set(api.membership().members):
+        what, commands = "The cluster", [["/usr/sbin/poweroff"]]
+    else:
+        refuse_last_half(nodes)
+        in_order = sorted(nodes, key=api.node_number().__eq__)
+        what = f"Node {fold_nodes(nodes)}"
+        commands = [["clusternode_shutdown", str(node)] for node in in_order]
+    for argv in commands:
+        if status := subprocess.call(argv):
+            return status
+    if args.json:
+        print_json({"id": api.cluster_name(), "nodes": sorted(nodes), "killed": []})
+    else:
+        print_line(f"{what} switches off")
+    return 0
+
+
+VERBS = {"ls": _list, "exec": _execute, "console": _log_in, "stop": _stop}

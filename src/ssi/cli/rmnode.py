@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi rmnode`: take a real machine out of the cluster, and give the machine its own system back.
+
+In the cluster, the command removes the boot entry of NODE, and shuts that node down. In a
+machine's own system, the command takes no NODE, and removes only the boot entry.
+"""
+
+from __future__ import annotations
+
+import argparse
+
+from ssi import api
+from ssi.cli.create import administering
+from ssi.cli.machines import refuse_last_half
+from ssi.cli.output import finish_output, print_line
+from ssi.common.calling import call
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.nodes import parse_node
+from ssi.host.build.plan import remove
+from ssi.host.paths import CHARTER
+from ssi.machine import grub, netboot, table
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("node", metavar="NODE", type=parse_node, nargs="?")
+    parser.add_argument("--gone", action="store_true",
+                        help="forget a machine that never boots as this node again")  # fmt: skip
+    parser.add_argument("--device", help="only remove the boot entry from this file system")
+
+
+def _remove(node: int, *, gone: bool) -> None:
+    table.read_charter()
+    row, is_up = table.read_rows().get(node), node in api.membership().members
+    if row is None:
+        raise UsageError(f"{table.TABLE} has no node{node}")
+    refuse_last_half({node})
+    if row.device and is_up:
+        call("onnode", "-p", str(node), "ssi", "rmnode", "--device", row.device)
+    elif row.device and not gone:
+        # Two machines with one number would each take the other's boot for a death.
+        raise SsiError(
+            f"node{node} is down, and keeps its boot entry",
+            hint="run `ssi rmnode` in that machine's own system, and then give --gone here",
+        )
+    remove(netboot.FOLDER / f"node{node}")
+    table.replace_row(node, None)
+    print_line(f"node{node} is no longer a machine of the cluster")
+    finish_output()
+    if is_up:
+        call("clusternode_shutdown", str(node))
+
+
+def run(args: argparse.Namespace) -> int:
+    """Remove a node or its boot entry."""
+    with administering():
+        if args.node:
+            _remove(args.node, gone=args.gone)
+        elif args.device:
+            grub.remove_entry_from(args.device)
+        elif CHARTER.exists():
+            raise UsageError("no node is named", hint="`ssi ls` lists the nodes")
+        else:
+            grub.remove_entry()
+    return 0

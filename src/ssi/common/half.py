@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A half of the mirrored root, as md's superblock (format 1.0, at the disk's end) describes it."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import struct
+from pathlib import Path
+
+from ssi.common.wire import Natural
+
+STORAGE_NODES = (1, 2)
+
+CREATE = (
+    "--create", "--run", "--level=1", "--raid-devices=2", "--metadata=1.0", "--bitmap=internal",
+    "--homehost=ssi", "--name=root",
+)  # fmt: skip
+"""mdadm's options for a new mirror. With format 1.0 each half is also a plain file system."""
+
+_BLOCK = 4096
+_MAGIC = 0xA92B4EFC
+_HEAD = struct.Struct("<I4xI148xI36xQ12xI32x")  # linux/raid/md_p.h
+_RECOVERING = 2
+
+
+@dataclasses.dataclass(frozen=True, order=True, slots=True)
+class Half:
+    """Of two halves, the greater half has all acknowledged writes."""
+
+    in_sync: bool = False
+    events: Natural = 0
+    alone: bool = False
+    """The mirror has run without the other half, so the other half cannot be newer."""
+    blank: bool = False
+
+
+def read_half(path: Path) -> Half:
+    """Return the state of a disk or an image; raises OSError."""
+    with path.open("rb", buffering=0) as disk:
+        place = disk.seek(0, os.SEEK_END) // _BLOCK * _BLOCK - 2 * _BLOCK
+        os.posix_fadvise(disk.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # md bypasses the cache
+        block = os.pread(disk.fileno(), _BLOCK, place)
+    magic, features, number, events, count = _HEAD.unpack_from(block)
+    if magic != _MAGIC:
+        return Half(blank=True)
+    roles = memoryview(block)[_HEAD.size :].cast("H")[:count]
+    active = [device for device, role in enumerate(roles) if role < len(STORAGE_NODES)]
+    in_sync = number in active and not features & _RECOVERING
+    return Half(in_sync, events, alone=in_sync and len(active) == 1)

@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A machine's configuration, which `ssi create` and `ssi addnode` put into its ramdisk."""
+
+from __future__ import annotations
+
+import dataclasses
+import hmac
+import ipaddress
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Natural
+
+FILE = Path("/etc/ssi/machine.json")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class SharedDisk:
+    """The partitions of the shared disk, by names that are the same on all machines."""
+
+    sbd: str
+    leases: str
+    root: str
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Charter:
+    """The settings and the secret that all machines of a cluster have."""
+
+    secret: bytes = dataclasses.field(repr=False)
+    public_keys: tuple[str, ...]
+    """WireGuard's keys of all possible nodes, so that no running node need learn of a new node."""
+    network: str
+    token_ms: Natural
+    disk: SharedDisk | None
+    """None: the root is mirrored."""
+
+    def address_of(self, node: int) -> str:
+        """Return a node's address on the interconnect."""
+        return str(ipaddress.IPv4Network(self.network)[node])
+
+    def interface_of(self, node: int) -> str:
+        """Return that address with the network's prefix length."""
+        return f"{self.address_of(node)}/{self.network.partition('/')[2]}"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Outside:
+    """The interface of the users' side. Without an address, the machine asks by DHCP."""
+
+    mac: str
+    address: str = ""
+    gateway: str = ""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Bmc:
+    """The controller that switches a machine's power."""
+
+    kind: str
+    host: str
+    port: Natural
+    path: str
+    user: str
+    password: str = dataclasses.field(repr=False)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Machine:
+    """One machine; `mac` names its interface on the interconnect."""
+
+    charter: Charter
+    node: NodeNumber
+    mac: str
+    outside: Outside | None = None
+    bmc: Bmc | None = None
+    half: str = ""
+
+
+def derive_key(secret: bytes, purpose: str) -> str:
+    """Return one of the cluster's keys, in base64."""
+    return wire.put_bytes(hmac.digest(secret, purpose.encode(), "sha256"))

@@ -1,0 +1,36 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The two disks of `ssi start --disks 2`. A stopped cluster keeps one plain root, as any does."""
+
+from __future__ import annotations
+
+import os
+
+from ssi.common.half import read_half
+from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.disk import PRIVATE, copy_disk
+
+TAIL = 1 << 20
+"""Room behind the file system for md's superblock and bitmap."""
+
+
+def split_root(place: ClusterPlace) -> None:
+    """Make two equal halves of the kept root."""
+    size, partial = place.root.stat().st_size + TAIL, place.half(2).with_suffix(".partial")
+    copy_disk(place.root, partial)
+    partial.chmod(PRIVATE)
+    os.truncate(partial, size)
+    partial.rename(place.half(2))
+    os.truncate(place.root, size)
+
+
+def merge_halves(place: ClusterPlace) -> None:
+    """Keep the newer half as the root. No node may run; an interrupted merge may be repeated."""
+    second = place.half(2)
+    if not second.exists():
+        return
+    if place.root.exists() and (size := second.stat().st_size) == place.root.stat().st_size:
+        if read_half(second) > read_half(place.root):
+            copy_disk(second, place.root)
+            place.root.chmod(PRIVATE)
+        os.truncate(place.root, size - TAIL)
+    second.unlink()

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node's boot entry on the machine's own disk. The machine's own entries stay in the menu."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from pathlib import Path
+
+from ssi.common.calling import call
+from ssi.common.errors import SsiError
+from ssi.common.machine import Machine
+from ssi.host.build.plan import staged
+from ssi.machine import disks
+from ssi.machine.ramdisk import render_words, write_ramdisk
+
+FOLDER = Path("/boot/grub")
+HOOK = "if [ -f $prefix/ssi/entry.cfg ]; then source $prefix/ssi/entry.cfg; fi\n"
+"""For custom.cfg, which update-grub leaves alone."""
+
+ENTRY = """\
+menuentry 'SSI node {node}' --id ssi {{
+    linux $prefix/ssi/vmlinuz {words}
+    initrd $prefix/ssi/initrd.img $prefix/ssi/ramdisk
+}}
+if [ -z "$boot_once" ]; then set default=ssi; fi
+"""
+
+
+def find_device() -> str:
+    """Return the file system of GRUB's folder; raises SsiError if no entry can be added."""
+    menu = FOLDER / "grub.cfg"
+    if not menu.exists() or "custom.cfg" not in menu.read_text():
+        raise SsiError("this machine does not boot by Debian's GRUB")
+    if (FOLDER / "ssi").exists():
+        raise SsiError("this machine is a node already", hint="`ssi rmnode` removes its boot entry")
+    return "UUID=" + call("findmnt", "-no", "UUID", "-T", str(FOLDER)).strip()
+
+
+def add_entry(machine: Machine, kernel: str) -> None:
+    """Make the node the default entry. The entry has copies, as apt removes old kernels."""
+    with staged(FOLDER / "ssi") as folder:
+        folder.mkdir(0o700)
+        for name in "vmlinuz", "initrd.img":
+            shutil.copy(f"/boot/{name}-{kernel}", folder / name)
+        write_ramdisk(machine, kernel, folder / "ramdisk")
+        words = shlex.join(shlex.split(render_words(machine.node)))
+        (folder / "entry.cfg").write_text(ENTRY.format(node=machine.node, words=words))
+        os.sync()
+    _edit_hook(FOLDER, HOOK)
+
+
+def _edit_hook(folder: Path, hook: str) -> None:
+    custom = folder / "custom.cfg"
+    custom.write_text(hook + (custom.read_text().replace(HOOK, "") if custom.exists() else ""))
+    os.sync()
+
+
+def remove_entry(folder: Path = FOLDER) -> None:
+    """Give the machine its own system back."""
+    if not (folder / "ssi").exists():
+        raise SsiError("this machine has no boot entry of a node")
+    call("shred", "-n1", str(folder / "ssi/ramdisk"))
+    shutil.rmtree(folder / "ssi")
+    _edit_hook(folder, "")
+
+
+def remove_entry_from(device: str) -> None:
+    """Do the same while the machine runs as a node."""
+    with disks.mounted(device) as top:
+        remove_entry(top / "grub" if (top / "grub").is_dir() else top / "boot/grub")

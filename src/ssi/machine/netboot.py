@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Nodes without a disk: a node answers their DHCP requests, and serves their files by TFTP."""
+
+from __future__ import annotations
+
+import ipaddress
+import platform
+import shutil
+from pathlib import Path
+
+from ssi.common.machine import Charter, Machine
+from ssi.host.build.plan import staged
+from ssi.machine import table
+from ssi.machine.ramdisk import render_words, write_ramdisk
+from ssi.node.machine.network import find_interface
+
+FOLDER = Path("/var/lib/ssi/netboot")
+LOADERS = ("/usr/lib/ipxe/undionly.kpxe", "/usr/lib/ipxe/snponly.efi")
+SCRIPT = "#!ipxe\nkernel vmlinuz {words}\ninitrd initrd.img\ninitrd ramdisk\nboot\n"
+
+
+def add_files(machine: Machine) -> None:
+    """Prepare the boot of `machine` with this node's kernel."""
+    kernel = platform.release()
+    FOLDER.mkdir(0o700, parents=True, exist_ok=True)
+    for loader in LOADERS:
+        shutil.copy(loader, FOLDER)
+    with staged(FOLDER / f"node{machine.node}") as folder:
+        folder.mkdir()
+        for name in "vmlinuz", "initrd.img":
+            shutil.copy(f"/boot/{name}-{kernel}", folder / name)
+        write_ramdisk(machine, kernel, folder / "ramdisk")
+        (folder / "ramdisk").chmod(0o644)  # dnsmasq insists; FOLDER keeps users out
+        (folder / "script").write_text(SCRIPT.format(words=render_words(machine.node)))
+
+
+def server_argv(charter: Charter, own: int) -> list[str]:
+    """Return the server's command. The server ignores machines that /etc/clustertab lacks."""
+    rows, network = table.read_rows(), ipaddress.IPv4Network(charter.network)
+    argv = [
+        "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--port=0",
+        "--user=root", "--leasefile-ro", f"--interface={find_interface(rows[own].mac)}",
+        "--bind-interfaces", f"--dhcp-range={network.network_address},static,{network.netmask}",
+        "--dhcp-ignore=tag:!known", "--enable-tftp", f"--tftp-root={FOLDER}",
+        "--dhcp-userclass=set:ipxe,iPXE", "--dhcp-match=set:bios,option:client-arch,0",
+        "--dhcp-boot=tag:!ipxe,tag:bios,undionly.kpxe",
+        "--dhcp-boot=tag:!ipxe,tag:!bios,snponly.efi",
+    ]  # fmt: skip
+    for row in rows.values():
+        if not row.device:
+            name = f"node{row.node}"
+            argv.append(f"--dhcp-host={row.mac},set:{name},{row.address}")
+            argv.append(f"--dhcp-boot=tag:ipxe,tag:{name},{name}/script")
+    return argv

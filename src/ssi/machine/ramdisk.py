@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A machine's ramdisk: the virtual nodes' ramdisk, with the warden's programs and settings.
+
+The boot loader appends the ramdisk to Debian's initramfs; image/machine/ssi joins the two.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import lzma
+import subprocess
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import zstandard
+
+from ssi.common import wire
+from ssi.common.machine import FILE, Machine
+from ssi.host.build import cpio
+from ssi.host.build.ramdisk import find_program, list_libraries, real_place
+from ssi.host.paths import IMAGE, SHIPPED
+
+BASE = SHIPPED / "ramdisk.zst"
+PROGRAMS = ("bridge", "curl", "ip", "ipmitool", "nft", "sbd", "wg")
+
+MODULES = (
+    "crc32c_generic", "configfs", "dlm", "gfs2", "cuse", "wireguard", "vxlan", "nf_tables", "tun",
+    "dummy", "ip_vs", "ip_vs_wlc", "ip_vs_wrr", "unix_diag", "tcp_diag", "udp_diag",
+    "i6300esb", "lpc_ich", "i2c_i801", "iTCO_wdt", "sp5100_tco", "wdat_wdt", "hpwdt",
+)  # fmt: skip
+"""ssid must not wait for a module of the root. The last line has the usual watchdogs."""
+
+MIRROR_MODULES = ("raid1", "nvme-tcp", "nvmet-tcp")
+
+
+def _find_modules(kernel: str, *names: str) -> list[Path]:
+    """Return the files of those modules that the kernel has, each behind its dependencies."""
+    argv = ["modprobe", "--show-depends", "--all", "-S", kernel, *names]
+    said = subprocess.run(argv, capture_output=True, text=True, check=False).stdout
+    lines = (line.split() for line in said.splitlines())
+    return list(dict.fromkeys(Path(words[1]) for words in lines if words[0] == "insmod"))
+
+
+def _read_module(path: Path) -> bytes:
+    return lzma.decompress(path.read_bytes()) if path.suffix == ".xz" else path.read_bytes()
+
+
+def _list_modules(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
+    names = MODULES if machine.charter.disk else (*MODULES, *MIRROR_MODULES)
+    files = {f"{n:03}-{path.stem}.ko": path for n, path in enumerate(_find_modules(kernel, *names))}
+    if softdog := _find_modules(kernel, "softdog"):
+        files["softdog.last"] = softdog[-1]
+    for name, path in files.items():
+        yield cpio.make_file(f"/usr/lib/modules/ssi/{name}", partial(_read_module, path))
+
+
+def _list_entries(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
+    """Yield the node's files; of two entries for a path the later wins."""
+    programs = [find_program(name) for name in PROGRAMS]
+    for path in list_libraries(programs):
+        yield cpio.make_file(real_place(str(path)), path.read_bytes, executable=True)
+    with zstandard.open(BASE) as base:
+        for entry in cpio.read_archive(base.read()):
+            if Path(entry.path).name not in PROGRAMS:  # busybox has a lesser `ip`
+                yield entry
+    for path in programs:
+        yield cpio.make_file(f"/usr/bin/{path.name}", path.read_bytes, executable=True)
+    yield from _list_modules(machine, kernel)
+    disks = dataclasses.astuple(machine.charter.disk) if machine.charter.disk else (machine.half,)
+    yield cpio.make_folder(str(FILE.parent), 0o700)
+    yield cpio.make_file(str(FILE), partial(wire.encode, machine))
+    yield cpio.make_file("/etc/ssi/disks", "".join(f"{disk}\n" for disk in disks if disk).encode)
+
+
+def write_ramdisk(machine: Machine, kernel: str, target: Path) -> None:
+    """Write the ramdisk, which has the cluster's secret, for root alone."""
+    entries = [
+        *(
+            dataclasses.replace(one, path=f"/ssi{one.path}")
+            for one in _list_entries(machine, kernel)
+        ),
+        cpio.make_file("/scripts/ssi", (IMAGE / "machine/ssi").read_bytes),
+        # Only the leader may start the mirror.
+        cpio.make_file("/etc/mdadm/mdadm.conf", lambda: b"AUTO -all\n"),
+    ]
+    target.touch(0o600)
+    with target.open("wb") as file, zstandard.ZstdCompressor(1).stream_writer(file) as sink:
+        cpio.write_archive(cpio.add_folders({entry.path: entry for entry in entries}), sink)
+
+
+def render_words(node: int) -> str:
+    """Return a node's kernel command line, with this system's words for consoles and drivers."""
+    ours = ("BOOT_IMAGE=", "root", "resume=", "init", "boot=", "panic=", "ssi.", "splash", "--")
+    kept = [word for word in Path("/proc/cmdline").read_text().split() if not word.startswith(ours)]
+    return " ".join([*kept, "boot=ssi", "init=/init", "panic=10", f"ssi.node={node}"])

@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The cluster's root: a copy of the first machine's system, with our own files."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.calling import call
+from ssi.common.errors import SsiError
+from ssi.common.machine import Charter
+from ssi.host.build.options import Report
+from ssi.host.build.overlay import render_hosts
+from ssi.host.paths import CHARTER, SHIPPED
+from ssi.machine import disks, table
+from ssi.node.root import JOURNAL_MIB
+
+PARTS = ("boot", "home", "opt", "srv", "usr", "usr/local", "var", "var/log")
+"""Folders that are copied even if they are file systems of their own."""
+
+COMMANDS = ("halt", "poweroff", "reboot", "runlevel", "shutdown", "telinit")
+
+OF_ONE_MACHINE = (
+    "systemd-*", "networking", "NetworkManager", "ModemManager", "wpa_supplicant", "dhcpcd",
+    "nftables", "grub-common", "e2scrub_reap", "console-setup*", "mdadm*", "corosync", "dlm", "sbd",
+    "ipmievd", "openipmi", "open-iscsi", "iscsid", "multipath*", "watchdog",
+)  # fmt: skip
+"""Services that would disturb the ramdisk's devices and daemons."""
+
+
+def _copy_system(root: Path) -> None:
+    parts = [f"./{part}" for part in PARTS if os.path.ismount(f"/{part}")]
+    tar = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=*", "-b", "256")
+    packing = [*tar, "-cSC", "/", "--one-file-system", "--warning=none", ".", *parts]
+    with subprocess.Popen(packing, stdout=subprocess.PIPE) as packer:
+        done = subprocess.run([*tar, "-xpC", root], stdin=packer.stdout, check=False)
+    # Status 1: a log has grown while tar read the log.
+    if done.returncode or packer.returncode not in {0, 1}:
+        raise SsiError("the system could not be copied", hint="is the disk large enough?")
+
+
+def _add_software(root: Path) -> None:
+    for name in COMMANDS:
+        call("dpkg-divert", f"--root={root}", "--local", "--rename", "--add", f"/usr/sbin/{name}")
+    call(
+        "tar", "-xpf", str(SHIPPED / "software.tar"), "-C", str(root), "--exclude=./etc/hosts",
+        "--exclude=./etc/resolv.conf",
+    )  # fmt: skip
+    hosts = root / "etc/hosts"
+    hosts.write_text(render_hosts() + (hosts.read_text() if hosts.exists() else ""))
+    if (resolver := Path("/etc/resolv.conf")).is_symlink() and resolver.exists():
+        (root / "etc/resolv.conf").unlink()
+        shutil.copy(resolver, root / "etc/resolv.conf")
+    for name in OF_ONE_MACHINE:
+        for pattern in f"rc?.d/S??{name}", f"systemd/system/multi-user.target.wants/{name}.service":
+            for link in root.glob(f"etc/{pattern}"):
+                link.unlink()
+    if not os.path.lexists(syslog := root / "var/log/syslog"):
+        syslog.symlink_to("cluster/syslog")
+
+
+def make_root(device: str, charter: Charter, first: table.Row, report: Report) -> None:
+    """Make the file system on `device`, and fill it."""
+    report.step("copy this system to the cluster's root")
+    call("mkfs.gfs2", "-qOK", "-p", "lock_dlm", "-t", "ssi:root", "-j2", f"-J{JOURNAL_MIB}", device)
+    options = "noatime,acl,lockproto=lock_nolock"
+    with disks.mounted(device, "-t", "gfs2", "-o", options) as root:
+        _copy_system(root)
+        _add_software(root)
+        Path(f"{root}{table.TABLE}").write_text(f"{table.HEAD}{first}\n")
+        secret = Path(f"{root}{CHARTER}")
+        secret.parent.mkdir(exist_ok=True)
+        secret.touch(0o600)
+        secret.write_bytes(wire.encode(charter))
+        os.sync()  # the unmount of Linux 6.12's gfs2 may drop unwritten data

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The agents that confirm a machine's death: its BMC by sight, or sbd by time."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.machine import Bmc
+
+logger = logging.getLogger(__name__)
+
+ANSWER_S = 10
+AGAIN_S = 2.0
+HEAD_START_S = 3.0
+"""sbd begins so long after the BMC: a BMC without power would hold sbd up beyond a turn."""
+
+
+async def _run(*argv: str, given: str = "", **environment: str) -> str:
+    process = await asyncio.create_subprocess_exec(
+        *argv, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE, env=os.environ | environment,
+    )  # fmt: skip
+    try:
+        said, complaint = await process.communicate(given.encode())
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+    if process.returncode:
+        raise SsiError(f"{argv[0]}: {' '.join(complaint.decode(errors='replace').split())}")
+    return said.decode(errors="replace")
+
+
+async def _ask_ipmi(bmc: Bmc, verb: str) -> str:
+    suite = ("-C", bmc.path.strip("/")) if bmc.path.strip("/") else ()
+    return await _run(
+        "ipmitool", "-I", "lanplus", "-H", bmc.host, "-p", str(bmc.port), "-U", bmc.user, "-E",
+        *suite, "chassis", "power", verb, IPMI_PASSWORD=bmc.password,
+    )  # fmt: skip
+
+
+async def _ask_redfish(bmc: Bmc, action: str = "", *options: str) -> str:
+    # A BMC signs its own certificate. The password stays out of the list of processes.
+    return await _run(
+        "curl", "-sSfk", "--noproxy", "*", "-m", str(ANSWER_S), "-K", "-", *options,
+        f"https://{bmc.host}:{bmc.port}{bmc.path}{action}",
+        given=f"user = {json.dumps(f'{bmc.user}:{bmc.password}', ensure_ascii=False)}",
+    )  # fmt: skip
+
+
+async def is_off(bmc: Bmc) -> bool:
+    """Tell whether the BMC says that the power is off; raises SsiError."""
+    if bmc.kind == "ipmi":
+        return (await _ask_ipmi(bmc, "status")).strip().endswith("is off")
+    return wire.get_text(wire.decode((await _ask_redfish(bmc)).encode()), "PowerState") == "Off"
+
+
+async def switch_off(bmc: Bmc) -> None:
+    """Return when the BMC says that the power is off; raises SsiError."""
+    with contextlib.suppress(SsiError):  # some BMCs refuse the order for a machine that is off
+        if bmc.kind == "ipmi":
+            await _ask_ipmi(bmc, "off")
+        else:
+            order = '{"ResetType": "ForceOff"}'
+            await _ask_redfish(bmc, "/Actions/ComputerSystem.Reset", "--json", order)
+    if not await is_off(bmc):
+        raise SsiError("the BMC says that the power is still on")
+
+
+async def start_sbd(device: str, node: int) -> None:
+    """Return when sbd obeys messages to this node, and feeds the watchdog; raises SsiError."""
+    # No pipe: the daemon would keep a pipe open.
+    process = await asyncio.create_subprocess_exec(
+        "sbd", "-d", device, "-n", f"node{node}", "watch",
+        env=os.environ | {
+            "SBD_PACEMAKER": "no", "SBD_SYNC_RESOURCE_STARTUP": "no",
+            "SBD_MOVE_TO_ROOT_CGROUP": "no", "SBD_TIMEOUT_ACTION": "noflush,reboot",
+        },
+    )  # fmt: skip
+    if await process.wait():
+        raise SsiError(f"sbd cannot watch {device}")
+
+
+async def _insist(node: int, attempt: Callable[[], Awaitable[object]], after_s: float) -> None:
+    await asyncio.sleep(after_s)
+    while True:
+        try:
+            await attempt()
+        except SsiError as error:
+            logger.error("node%d's death is not confirmed: %s", node, error)
+            await asyncio.sleep(AGAIN_S)
+        else:
+            return
+
+
+async def fence(node: int, bmc: Bmc | None, sbd: str | None) -> None:
+    """Return when `node` is dead beyond doubt, however long that takes."""
+    ways = []
+    if bmc:
+        ways.append(asyncio.create_task(_insist(node, partial(switch_off, bmc), 0), name=bmc.kind))
+    if sbd:
+        poison = partial(_run, "sbd", "-d", sbd, "message", f"node{node}", "off")
+        after_s = HEAD_START_S if bmc else 0
+        ways.append(asyncio.create_task(_insist(node, poison, after_s), name="sbd"))
+    if not ways:
+        logger.error("no agent can fence node%d: the root waits until that machine reboots", node)
+        await asyncio.Event().wait()
+    try:
+        done, _ = await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for way in ways:
+            way.cancel()
+    way = done.pop()
+    way.result()
+    logger.warning("%s confirms node%d's death", way.get_name(), node)

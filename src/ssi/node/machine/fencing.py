@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A warden's fences: the council names the victims, and dlm_controld waits for their deaths."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.common.line import Line
+from ssi.common.machine import Bmc
+from ssi.common.nodes import MAX_NODE
+from ssi.common.wire import get_int, get_text
+from ssi.node.machine import agents
+from ssi.node.machine.council import Council, Death, Report
+
+logger = logging.getLogger(__name__)
+
+SOCKET = "/run/warden/fence"
+CHECK_S = 30.0
+
+
+class Fencing:
+    """Has a task for each other machine, which ends with that machine's boot."""
+
+    def __init__(self, council: Council, changes: Changes, sbd: str | None) -> None:
+        self._council = council
+        self._changes = changes
+        self._sbd = sbd
+
+    async def run(self) -> None:
+        """Guard all machines until cancelled."""
+        guards: dict[str, asyncio.Task[None]] = {}
+        server = await asyncio.start_unix_server(self._answer, SOCKET)
+        with contextlib.closing(server):
+            async with asyncio.TaskGroup() as group:
+                while True:
+                    living = {report.boot: report for report in self._council.others.values()}
+                    for boot in living.keys() - guards.keys():
+                        guards[boot] = group.create_task(self._guard(living[boot]))
+                    for boot in guards.keys() - living.keys():
+                        guards.pop(boot).cancel()
+                    await self._changes.wait()
+
+    async def _guard(self, other: Report) -> None:
+        def is_victim() -> bool:
+            return any(
+                one.boot == other.boot for one in self._council.list_victims(time.monotonic())
+            )
+
+        checking = asyncio.create_task(_check_bmc(other))
+        try:
+            await self._changes.wait_for(is_victim)
+            bmc = checking.result() if checking.done() else None
+        finally:
+            checking.cancel()
+        logger.warning("node%d does not answer, and is fenced", other.node)
+        await agents.fence(other.node, bmc, self._sbd)
+        self._council.bury(other.node, Death(other.boot))
+        self._changes.tell()
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Answer /sbin/fence_ssi, as the supervisor does."""
+        line, council = Line(reader, writer), self._council
+        with contextlib.closing(writer):
+            async for request in line.messages():
+                victim = get_int(request, "node", 1, MAX_NODE)
+                # A joiner's report may be older than its admission: only a death counts.
+                while not (
+                    victim in council.own.deaths and council.is_harmless(victim, time.monotonic())
+                ):
+                    if victim in council.others:
+                        council.suspect(victim, time.monotonic())
+                    await self._changes.wait()
+                await line.send({"id": get_text(request, "id"), "dead": True})
+
+
+async def _check_bmc(other: Report) -> Bmc | None:
+    """Return a BMC once the BMC has shown its running machine as on.
+
+    A mistyped address may lead to a machine that is off, whose BMC would confirm any death.
+    """
+    while other.bmc:
+        try:
+            if not await agents.is_off(other.bmc):
+                break
+            logger.error("node%d's BMC says that the power is off, and is not trusted", other.node)
+        except SsiError as error:
+            logger.error("node%d's BMC cannot fence: %s", other.node, error)
+        await asyncio.sleep(CHECK_S)
+    return other.bmc

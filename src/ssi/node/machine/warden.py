@@ -1,0 +1,181 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The warden's end of the host line: ssid gets the same orders as from a supervisor."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import random
+import time
+from typing import Any
+
+from ssi.common import wire
+from ssi.common.arbiter import Order
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.common.line import Line
+from ssi.common.machine import Machine, derive_key
+from ssi.common.nodes import MAX_NODE, fold_nodes
+from ssi.common.wire import Message
+from ssi.node.dlm import has_lockspace
+from ssi.node.machine import agents
+from ssi.node.machine.council import Council, Death, Rank, Report
+from ssi.node.machine.fencing import Fencing
+from ssi.node.machine.gossip import Gossip
+from ssi.node.machine.lease import Lease
+
+logger = logging.getLogger(__name__)
+
+TELL_S = 0.5
+FAREWELLS = 4
+JOURNAL_S = 5.0
+WAITING_S = 30.0
+NO_JOURNAL = "no-journal"
+"""A phase of a report: the lowest voter adds a journal."""
+
+
+class Warden:
+    """Admits this machine, and tells ssid of confirmed deaths."""
+
+    def __init__(self, machine: Machine, own: Report, line: Line, lease: Lease | None) -> None:
+        charter = machine.charter
+        self._key = derive_key(charter.secret, "ics")
+        self._sbd = charter.disk.sbd if charter.disk else None
+        self._line = line
+        self._lease = lease
+        self._council = Council(own, turn_s=2 * (charter.token_ms / 1000 + agents.HEAD_START_S))
+        self._gossip = Gossip(machine.node)
+        self._changes = Changes()
+        self._ring: frozenset[int] = frozenset()
+        self._told: set[Death] = set()
+        self._going = ""
+
+    async def run(self) -> str:
+        """Return how this machine ends, once ssid has left; an exception means a crash."""
+        fencing = Fencing(self._council, self._changes, self._sbd)
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(work) for work in (
+                self._hear_ssid(), self._hear_wardens(), self._watch(), self._join(),
+                self._tend_journals(), fencing.run(),
+            )]  # fmt: skip
+            if self._lease:
+                tasks.append(group.create_task(self._lease.renew()))
+            await self._changes.wait_for(lambda: self._council.own.phase == "left")
+            for task in tasks:
+                task.cancel()
+        if self._lease:
+            await self._lease.write(held=False)
+        for _ in range(FAREWELLS):
+            self._report()
+            await asyncio.sleep(TELL_S / FAREWELLS)
+        return self._going
+
+    def _report(self, **changed: Any) -> None:  # noqa: ANN401 - the fields of a report
+        own = self._council.own
+        self._council.own = dataclasses.replace(own, number=own.number + 1, **changed)
+        self._gossip.tell(self._council.own)
+        self._changes.tell()
+
+    async def _hear_wardens(self) -> None:
+        async for report in self._gossip.listen():
+            self._council.hear(report, time.monotonic())
+
+    async def _watch(self) -> None:
+        council = self._council
+        while True:
+            # A node that has unmounted loses its ring in order, and suspects no node.
+            if not self._going or has_lockspace():
+                council.look(self._ring, time.monotonic())
+                if council.has_lost():
+                    raise SsiError("the network came apart, and another side goes on")
+            self._report()
+            self._tell_deaths()
+            await asyncio.sleep(TELL_S)
+
+    def _tell_deaths(self) -> None:
+        for node, death in self._council.own.deaths.items() if self._ring else ():
+            if death not in self._told:
+                self._told.add(death)
+                self._line.post({"is": "expected", "votes": self._council.convene().expected_votes})
+                self._line.post({"is": "died", "node": node, **dataclasses.asdict(death)})
+
+    # -- admission -------------------------------------------------------------------------------
+
+    async def _join(self) -> None:
+        def find_order() -> Order | None:
+            return self._council.find_order(mirrored=self._lease is None)
+
+        while self._council.own.rank is not Rank.VOTER:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(WAITING_S):
+                    await self._changes.wait_for(lambda: find_order() is not None)
+            match find_order():
+                case Order.ADMIT:
+                    if self._lease:
+                        await self._lease.write(held=True)
+                    self._promote(Rank.ADMITTED)
+                case Order.VOTE if await self._may_found():
+                    self._promote(Rank.VOTER)
+                case None if self._council.own.rank is Rank.JOINER:
+                    logger.warning("waiting for the root's nodes; ring: %s", fold_nodes(self._ring))
+
+    async def _may_found(self) -> bool:
+        async def fence(node: int) -> None:
+            logger.warning("node%d has not given its lease back, and is fenced", node)
+            await agents.fence(node, None, self._sbd)
+
+        if self._lease and (active := await self._lease.found(fence)):
+            logger.warning("waiting for node %s, which uses the disk", fold_nodes(active))
+            await asyncio.sleep(random.uniform(0, 4 * TELL_S))  # two founders must fall out of step
+            return False
+        return True
+
+    def _promote(self, rank: Rank) -> None:
+        self._report(rank=rank)
+        self._give_orders()
+
+    def _give_orders(self) -> None:
+        for order in self._council.convene().standing_orders(self._council.own.node):
+            self._line.post({"is": order.value})
+
+    async def _tend_journals(self) -> None:
+        council, wanted = self._council, 0
+        while True:
+            await asyncio.sleep(JOURNAL_S)
+            is_first = council.own.node == min(council.convene().voters, default=0)
+            lacks = any(one.phase == NO_JOURNAL for one in council.others.values())
+            if council.own.phase == NO_JOURNAL:
+                self._line.post({"is": "journals", "wanted": 0})
+            elif is_first and lacks and wanted <= len(council.others):
+                wanted = len(council.others) + 1
+                self._line.post({"is": "journals", "wanted": wanted})
+
+    # -- ssid's messages -------------------------------------------------------------------------
+
+    async def _hear_ssid(self) -> None:
+        async for message in self._line.messages():
+            self._take(message)
+
+    def _take(self, message: Message) -> None:
+        match message.get("is"):
+            case "hello":
+                self._line.post({"is": "key", "key": self._key})
+                self._give_orders()
+                self._told.clear()
+            case "view":
+                self._ring = frozenset(wire.get_ints(message, "members", 1, MAX_NODE))
+            case "phase":
+                phase = wire.get_text(message, "name")
+                logger.info("phase %s", phase)
+                rank = Rank.VOTER if phase == "mounted" else self._council.own.rank
+                self._report(phase=phase, rank=rank)
+            case "no-journal":
+                self._report(phase=NO_JOURNAL)
+            case "going":
+                self._going = wire.get_text(message, "how")
+            case "trouble" if not self._going:
+                logger.error("%s", message.get("text"))
+            case "trouble" | "dying":
+                raise SsiError(str(message.get("text") or message.get("why")))

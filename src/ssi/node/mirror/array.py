@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The leader's md array. A call raises OSError or SsiError, and may be repeated."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from ssi.common.half import CREATE, Half, read_half
+from ssi.node.root import run
+from ssi.node.waiting import by_own_thread
+
+DEVICE = Path("/dev/md50")
+FOLDER = Path("/sys/block/md50/md")
+
+
+def is_running() -> bool:
+    """Tell whether the array takes requests."""
+    size = FOLDER.with_name("size")
+    return size.exists() and int(size.read_text()) > 0
+
+
+def read_members() -> dict[str, list[str]]:
+    """Return md's flags, such as in_sync and faulty, by the names of the devices."""
+    return {
+        member.name.removeprefix("dev-"): (member / "state").read_text().strip().split(",")
+        for member in FOLDER.glob("dev-*")
+    }
+
+
+async def _order(member: str, word: str) -> None:
+    await by_own_thread(lambda: (FOLDER / f"dev-{member}/state").write_text(word))
+
+
+async def create(own: Path, other: Path) -> None:
+    """Make a mirror of two equal images; small chunks keep the images sparse."""
+    options = (*CREATE, "--assume-clean", "--bitmap-chunk=4M")
+    await run("mdadm", str(DEVICE), *options, str(own), str(other))
+    await stop()  # until then the bitmap on the disks calls every chunk dirty
+
+
+async def stop() -> None:
+    """End the array, and mark both halves as clean."""
+    await run("mdadm", "--stop", str(DEVICE))
+
+
+async def start_alone(own: Path) -> None:
+    """Run the mirror on this node's half."""
+    if FOLDER.exists():
+        await stop()
+    await run("mdadm", "--assemble", "--run", str(DEVICE), str(own))
+
+
+async def record_alone(own: Path) -> None:
+    """Have the superblock say that the other half is missing, before any write is acknowledged."""
+    await _order(own.name, "-writemostly")  # changes nothing, but md rewrites the superblock
+    if not (await by_own_thread(lambda: read_half(own))).alone:
+        raise BlockingIOError("md has not recorded the missing half")
+
+
+async def add(other: Path, half: Half) -> None:
+    """Copy to a half the writes that the half has missed; a blank half gets everything."""
+    if half.alone:  # both halves have gone on, and md's bitmap knows only this half's writes
+        await run("mdadm", "--zero-superblock", str(other))
+    await run("mdadm", str(DEVICE), "--add", str(other))
+
+
+async def remove(member: str) -> None:
+    """Take a half out."""
+    with contextlib.suppress(FileNotFoundError):
+        await _order(member, "faulty")
+        await _order(member, "remove")

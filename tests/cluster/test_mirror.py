@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi start --disks 2`: the root on the own disks of nodes 1 and 2."""
+
+from __future__ import annotations
+
+import json
+import os
+
+import pytest
+
+from ssi.host.disk import _data_runs
+from support.clusters import kill_daemon, started, wait_until
+from support.journal import check_records, start_writers, wait_for_records
+
+BLOCK = 1 << 20
+
+
+@pytest.fixture
+def mirrored(ssi):
+    with started(ssi, 3, "--disks", "2") as cluster:
+        assert states(cluster) == ["leader", "whole"]
+        yield cluster
+
+
+def states(cluster):
+    return [disk["state"] for disk in json.loads(cluster.run(3, "cluster", "disks", "--json"))]
+
+
+def go_on(writers, *nodes):
+    counts = {node: len(writer.records) for node, writer in writers.items()}
+    wait_for_records(writers, more_than=counts, by=10, nodes=nodes)
+
+
+def are_equal(cluster):
+    """Compare the halves without md's superblocks."""
+    state = cluster.logs.parent
+    with (state / "root.img").open("rb") as one, (state / "half_2.img").open("rb") as two:
+        size, fds = one.seek(0, os.SEEK_END) - BLOCK, (one.fileno(), two.fileno())
+        runs = [run for fd in fds for run in _data_runs(fd, size)]
+        places = {
+            at for start, end in runs for at in range(start - start % BLOCK, min(end, size), BLOCK)
+        }
+        return all(os.pread(fds[0], BLOCK, at) == os.pread(fds[1], BLOCK, at) for at in places)
+
+
+def test_each_half_dies_in_turn_and_no_record_is_lost(mirrored):
+    connect = ("nc", "-zw1", "node1", "4421")
+    assert mirrored.try_run(3, *connect).status == 0
+    assert mirrored.try_run(3, "setpriv", "--reuid=1000", *connect).status == 1
+    writers = start_writers(mirrored, (1, 2, 3))
+    go_on(writers)
+    mirrored.crash(1)
+    go_on(writers, 2, 3)
+    assert states(mirrored) == ["missing", "leader"]
+    mirrored.add(1)
+    wait_until(lambda: states(mirrored) == ["whole", "leader"], "node1's half has caught up")
+    mirrored.crash(2)
+    go_on(writers, 3)
+    assert not check_records(mirrored, writers, reader=1)
+
+
+@pytest.mark.slow
+def test_the_halves_are_equal_after_splits_and_a_killed_daemon(mirrored):
+    writers = start_writers(mirrored, (1, 2, 3))
+    go_on(writers)
+    for victim, others in (2, (1, 3)), (1, (2, 3)):
+        mirrored.ssi(
+            "net", "-c", str(mirrored.number), "partition", str(victim), "{},{}".format(*others)
+        )
+        wait_until(lambda: len(mirrored.nodes()) == 2, "the lone node is fenced")
+        go_on(writers, 3)
+        kill_daemon(mirrored, others[0])
+        mirrored.restore(1, 2, 3)
+        wait_until(lambda: "whole" in states(mirrored), "the half has caught up")
+    assert not check_records(mirrored, writers, reader=1)
+    mirrored.run(3, "onall", "sync")
+    wait_until(lambda: are_equal(mirrored), "no block differs")
+
+
+@pytest.mark.slow
+def test_a_reboot_and_a_stop_keep_the_newer_half(mirrored):
+    ssi, number = mirrored.ssi, str(mirrored.number)
+    before = mirrored.nodes()[3]["pid"]
+    mirrored.try_run(3, "sh", "-c", "echo one >kept; reboot")
+    wait_until(lambda: mirrored.nodes().get(3, {}).get("pid", before) != before, "a new boot")
+    wait_until(
+        lambda: [n["state"] for n in mirrored.nodes().values()] == ["ready"] * 3, "all are up"
+    )
+    assert sorted(states(mirrored)) == ["leader", "whole"]
+    assert ssi.json("stop", number, "1")["killed"] == []
+    mirrored.run(3, "sh", "-c", "echo two >>kept")
+    assert ssi.json("stop", number)["killed"] == []
+    ssi("start", "1", "-c", number, *ssi.images.options)
+    assert mirrored.run(1, "cat", "kept") == "one\ntwo\n"
+
+
+@pytest.mark.slow
+def test_the_cluster_ends_with_its_last_half(mirrored):
+    mirrored.crash(1, 2)
+    wait_until(lambda: not mirrored.nodes(), "node3 has switched off")
+    assert "no node with a whole half" in mirrored.ssi("ls")

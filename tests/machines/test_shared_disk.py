@@ -1,0 +1,168 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Two machines on a shared disk. The first test installs the machines for the other tests."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+
+import pexpect
+import pytest
+
+from ssi.host.paths import TOP
+from support.debian import make_disk
+from support.machines import PATIENT, boot, invited, rack, survive
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory):
+    with rack(tmp_path_factory.mktemp("rack"), *make_disk()) as three:
+        yield three
+        for machine in three[:2]:
+            assert "Traceback" not in machine.console.read_text(errors="replace")
+
+
+def read_howto():
+    """Return the commands of "Moving to real machines", each with its printed lines."""
+    section = (TOP / "docs/HOWTO.md").read_text().partition("Moving to real machines\n")[2]
+    steps = re.findall(r"    (?:alpha|beta)# (.*)\n((?:    (?!\w+[#$] ).*\n)*)", section)
+    return [(command, printed.split()) for command, printed in steps]
+
+
+def test_the_howto_works_as_printed(machines):
+    alpha, beta, _ = machines
+    # The disk has the packages already, and `install` presses reset in the place of `reboot`.
+    steps = [step for step in read_howto() if not step[0].startswith(("apt ", "reboot"))]
+    create, invite, join, *demos, _ = steps
+
+    def install(machine, command, printed):
+        machine.wait_login("debian")
+        assert machine.install(re.sub(r"ipmi:\S+", machine.bmc_url, command)).split() == printed
+
+    alpha.switch_on()
+    beta.switch_on()
+    install(alpha, f"{create[0]} {PATIENT}", create[1])
+    assert invite[0] == "ssi-addnode"
+    with invited(alpha) as code:
+        beta.wait_login("debian")
+        guessed = beta.try_run(f"ssi-addnode --interconnect eth1 --join {code[:-16]}{'0' * 16}")
+        assert "does not honour the invitation" in guessed.err
+        install(beta, re.sub(r"(?<=--join )\S+", code, join[0]), join[1])
+    said = alpha.run("\n".join(["set -e", *(command for command, _ in demos)]))
+    assert said.split() == [word for _, printed in demos for word in printed]
+
+
+def test_the_first_machine_crashes_and_no_record_is_lost(machines):
+    alpha, beta, _ = machines
+    survive(machines, beta, alpha.pull_plug)
+    beta.wait_said("confirms node1's death")
+
+
+@pytest.mark.slow
+def test_a_split_leaves_the_lower_node_and_the_other_cannot_found(machines):
+    alpha, beta, _ = machines
+    boot(alpha, beta)
+    survive(machines, alpha, lambda: alpha.hub.cut.add(2))
+    assert not beta.is_on
+    alpha.wait_said("ipmi confirms node2's death")
+    beta.switch_on()
+    beta.wait_said("waiting for node 1, which uses the disk")
+    alpha.hub.cut.clear()
+    beta.wait_login()
+
+
+@pytest.mark.slow
+def test_the_interconnect_is_encrypted_and_closed_to_users(machines):
+    alpha, hub = machines[0], machines[0].hub
+    user = "setpriv --reuid=1000 --regid=1000 --clear-groups"
+    hub.heard = heard = []
+    assert alpha.run(f"cd /; {user} onnode 2 echo plain-words") == "plain-words\n"
+    hub.heard = None
+    assert heard
+    assert not [frame for frame in heard if b"plain-words" in frame]
+    assert alpha.run(f"{user} bash -c 'head -c4 </dev/tcp/node2/22'") == "SSH-"
+    for place in "192.168.51.2/751", "node2/5405":
+        assert "not permitted" in alpha.try_run(f"{user} bash -c 'echo >/dev/udp/{place}'").err
+    assert alpha.try_run(f"{user} cat /etc/ssi/charter.json").status == 1
+
+
+@pytest.mark.slow
+def test_an_administrator_works_by_ssh(machines, tmp_path):
+    (tmp_path / "ssh").write_text(f'#!/bin/sh\nexec /usr/bin/ssh -F {machines[0].config} "$@"\n')
+    (tmp_path / "ssh").chmod(0o755)
+    ssi = ["env", f"PATH={tmp_path}:{os.environ['PATH']}", f"{TOP}/bin/ssi", "-H", "alpha"]
+
+    def run(*words):
+        return subprocess.run(
+            [*ssi, *words], input="in", capture_output=True, text=True, check=False
+        )
+
+    assert [one["state"] for one in json.loads(run("ls", "--json").stdout)[0]["nodes"]] == [
+        "UP"
+    ] * 2
+    done = run("exec", "2", "--", "sh", "-c", "cat; uname -n; exit 3")
+    assert (done.returncode, done.stdout) == (3, "innode2\n")
+    assert run("exec", "9", "true").returncode == 69
+    assert "node2" in run("exec", "all", "uname", "-n").stdout
+    assert "warden: phase ready" in run("logs", "2").stdout
+    with pexpect.spawn(shlex.join([*ssi, "console", "2"]), timeout=120) as console:
+        console.expect("root@node2")
+        console.sendline("exit")
+        console.expect(pexpect.EOF)
+
+
+@pytest.mark.slow
+def test_an_invitation_ends(machines):
+    assert "the invitation has ended" in machines[0].try_run("ssi-addnode --minutes 0.02").err
+
+
+@pytest.mark.slow
+def test_a_machine_boots_over_the_network(machines):
+    alpha, _, gamma = machines
+    with alpha.start("ssi-addnode --pxe 52:54:00:00:01:03 --outside 52:54:00:00:00:03") as inviter:
+        assert "boot the new machine" in inviter.stdout.readline()
+        gamma.switch_on("-boot", "n")
+        assert inviter.communicate()[0] == "node3 is up\n"
+    gamma.wait_login()
+    assert gamma.run("onnode 2 cluster") == "1-3\n"
+    alpha.run("ssi-rmnode 3")
+    gamma.wait_off()
+    assert "node3 does not answer" not in alpha.run("ssi logs")
+
+
+@pytest.mark.slow
+def test_sbd_fences_when_the_bmc_is_silent(machines):
+    alpha, beta, _ = machines
+    beta.bmc.send_signal(signal.SIGSTOP)
+    survive(machines, alpha, lambda: alpha.hub.cut.add(2))
+    beta.bmc.send_signal(signal.SIGCONT)
+    alpha.hub.cut.clear()
+    assert not beta.is_on
+    alpha.wait_said("sbd confirms node2's death")
+
+
+@pytest.mark.slow
+def test_one_machine_starts_after_a_power_failure_of_all(machines):
+    alpha, beta, _ = machines
+    alpha.pull_plug()
+    boot(beta)
+    beta.wait_said("node1 has not given its lease back")
+
+
+@pytest.mark.slow
+def test_a_removed_machine_has_its_own_system_again(machines):
+    alpha, beta, _ = machines
+    boot(alpha, beta)
+    command, printed = read_howto()[-1]
+    assert alpha.run(command).split() == printed
+    beta.wait_off()
+    beta.switch_on()
+    alpha.try_run("ssi stop")
+    alpha.wait_off()
+    assert "phase left" in alpha.console.read_text(errors="replace")
+    beta.wait_login("debian")
+    assert beta.try_run("ls /boot/grub/ssi").status == 2
