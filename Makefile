@@ -22,14 +22,14 @@ LIBRARY := $(PREFIX)/lib/ssi
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages demo check check-node check-cluster check-slow test install package uninstall clean help
+.PHONY: setup packages demo check check-machines check-cluster check-slow test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
 	@echo 'make setup          install the Debian and Python packages that are missing'
 	@echo 'make check          linters and unit tests: seconds'
-	@echo 'make check-node     tests that boot one virtual node'
-	@echo 'make check-cluster  tests that boot several'
+	@echo 'make check-cluster  tests that boot virtual nodes'
+	@echo 'make check-machines tests that install two machines in QEMU; for root'
 	@echo 'make check-slow     many nodes, long series of faults, the packages'
 	@echo 'make test           everything, from setting up to the last test'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
@@ -68,14 +68,17 @@ demo: setup
 check: $(STAMP)
 	$(PYTEST) -m 'not slow' tests/lint tests/unit
 
-check-node: $(STAMP)
-	$(PYTEST) -m node tests
+# A shared machine may stand still for longer than a watchdog allows, so a failed run is repeated once.
+check-machines: ALSO = machines
+check-machines: setup
+	$(PYTEST) -x -m 'not slow' tests/machines || $(PYTEST) -x -m 'not slow' tests/machines
 
 check-cluster: $(STAMP)
 	$(PYTEST) -m 'cluster and not slow' tests
 
 # Many kernels on few processors.
-check-slow: $(STAMP)
+check-slow: ALSO = machines
+check-slow: setup
 	$(PYTEST) -m slow tests
 
 test: ALSO = test

@@ -14,8 +14,9 @@ import pexpect
 import pytest
 
 from ssi.host.paths import TOP
+from support.clusters import wait_until
 from support.debian import make_disk
-from support.machines import PATIENT, boot, invited, rack, survive
+from support.machines import BOOT_S, PATIENT, boot, invited, rack, survive
 
 
 @pytest.fixture(scope="module")
@@ -151,6 +152,22 @@ def test_one_machine_starts_after_a_power_failure_of_all(machines):
     alpha.pull_plug()
     boot(beta)
     beta.wait_said("node1 has not given its lease back")
+
+
+@pytest.mark.slow
+def test_a_renewed_cluster_reboots_in_order(machines):
+    alpha, beta, _ = machines
+    assert "node 1 is not up" in beta.try_run("ssi renew").err
+    boot(alpha)
+    alpha.run("rm /usr/bin/where_pid; ssi renew")
+    alpha.try_run("reboot")
+    wait_until(
+        lambda: all(one.console.read_bytes().count(b" login:") == 2 for one in (alpha, beta)),
+        "both machines are up again", within_s=BOOT_S,
+    )  # fmt: skip
+    beta.wait_login()
+    assert beta.run("where_pid $$") == "2\n"
+    assert b"is fenced" not in alpha.console.read_bytes()
 
 
 @pytest.mark.slow

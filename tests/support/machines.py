@@ -175,7 +175,7 @@ def rack(folder, debian, key, *, shared=True):
                 copy_disk(debian, disks[0])
             else:
                 del disks[0]
-            make_blank(disks[-1], 1200 << 20)
+            make_blank(disks[-1], 850 << 20)
             for disk in disks:
                 stack.callback(disk.unlink, missing_ok=True)
             machine = Machine(folder, number, hub, key, disks)
@@ -248,3 +248,14 @@ def survive(machines, survivor, fault):
             writer.end()
             writer.process.stdout.close()
     return max(after - before for (before, _), (after, _) in itertools.pairwise(records))
+
+
+def wait_whole(node):
+    wait_until(lambda: "whole" in node.run("cluster disks"), "both halves", within_s=INSTALL_S)
+
+
+def make_mirror(first, second, options=""):
+    """Install both machines with the root on their own disks."""
+    create, join = (f"--mirror /dev/vdb --bmc {one.bmc_url}" for one in (first, second))
+    make_cluster(first, second, f"{create} {options}", join)
+    wait_whole(first)

@@ -36,7 +36,8 @@ def run_by_ssh(host: str, words: Sequence[str], args: argparse.Namespace) -> NoR
     _become("ssh", *options, "--", host, shlex.join(["ssi", *words]))
 
 
-def _find_up(words: Sequence[str]) -> set[int]:
+def find_up(words: Sequence[str]) -> set[int]:
+    """Return the nodes that `words` name; raises NodeLost unless all are up."""
     members = set(api.membership().members)
     nodes = {node for word in words for node in (members if word == ALL else read_nodes(word))}
     if nodes - members:
@@ -71,7 +72,7 @@ def _list(args: argparse.Namespace) -> int:
 
 
 def _execute(args: argparse.Namespace) -> int:
-    nodes = _find_up([args.node])
+    nodes = find_up([args.node])
     argv = args.argv[1:] if args.argv[:1] == ["--"] else args.argv
     if args.ramdisk:
         raise UsageError("--ramdisk is for virtual nodes", hint="see ssi_shell in machines.md")
@@ -83,12 +84,12 @@ def _execute(args: argparse.Namespace) -> int:
 
 
 def _log_in(args: argparse.Namespace) -> int:
-    [node] = _find_up([str(args.node)])
+    [node] = find_up([str(args.node)])
     _become("onnode", "-p", str(node), os.environ.get("SHELL", "/bin/sh"), "-l")
 
 
 def _stop(args: argparse.Namespace) -> int:
-    nodes = _find_up(args.words or [ALL])
+    nodes = find_up(args.words or [ALL])
     if nodes == set(api.membership().members):
         what, commands = "The cluster", [["/usr/sbin/poweroff"]]
     else:

@@ -41,6 +41,7 @@ VERBS = {
     "create": "make this machine the first node of a real cluster",
     "addnode": "add a real machine to the cluster",
     "rmnode": "take a real machine out of the cluster",
+    "renew": "give real machines a new ssi or kernel",
     "doctor": "check this machine's requirements",
     "clean": "remove the leftovers of a crash",
     "completion": "print a shell's completion script",

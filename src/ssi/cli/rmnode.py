@@ -56,7 +56,8 @@ def run(args: argparse.Namespace) -> int:
         if args.node:
             _remove(args.node, gone=args.gone)
         elif args.device:
-            grub.remove_entry_from(args.device)
+            with grub.opened(args.device) as folder:
+                grub.remove_entry(folder)
         elif CHARTER.exists():
             raise UsageError("no node is named", hint="`ssi ls` lists the nodes")
         else:

@@ -26,6 +26,7 @@ class Need(enum.Enum):
     RUN = "run"
     BUILD = "build"
     TEST = "test"
+    MACHINES = "machines"
     EXTRA = "extra"
     OFFER = "offer"
 
@@ -57,8 +58,8 @@ def parse_packages(text: str) -> list[Package]:
 
 
 def read_packages(*, shipped: bool = False) -> list[Package]:
-    """Return the packages of our list; with `shipped`, omit the packages for compiling."""
-    listed = parse_packages(LIST.read_text())
+    """Return the packages for virtual nodes; with `shipped`, omit the packages for compiling."""
+    listed = [one for one in parse_packages(LIST.read_text()) if one.need is not Need.MACHINES]
     return [one for one in listed if not (shipped and one.name in FOR_SOURCES)]
 
 

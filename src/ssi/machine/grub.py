@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.calling import call
@@ -38,9 +40,9 @@ def find_device() -> str:
     return "UUID=" + call("findmnt", "-no", "UUID", "-T", str(FOLDER)).strip()
 
 
-def add_entry(machine: Machine, kernel: str) -> None:
+def add_entry(machine: Machine, kernel: str, top: Path = FOLDER) -> None:
     """Make the node the default entry. The entry has copies, as apt removes old kernels."""
-    with staged(FOLDER / "ssi") as folder:
+    with staged(top / "ssi") as folder:
         folder.mkdir(0o700)
         for name in "vmlinuz", "initrd.img":
             shutil.copy(f"/boot/{name}-{kernel}", folder / name)
@@ -48,7 +50,7 @@ def add_entry(machine: Machine, kernel: str) -> None:
         words = shlex.join(shlex.split(render_words(machine.node)))
         (folder / "entry.cfg").write_text(ENTRY.format(node=machine.node, words=words))
         os.sync()
-    _edit_hook(FOLDER, HOOK)
+    _edit_hook(top, HOOK)
 
 
 def _edit_hook(folder: Path, hook: str) -> None:
@@ -66,7 +68,8 @@ def remove_entry(folder: Path = FOLDER) -> None:
     _edit_hook(folder, "")
 
 
-def remove_entry_from(device: str) -> None:
-    """Do the same while the machine runs as a node."""
+@contextlib.contextmanager
+def opened(device: str) -> Iterator[Path]:
+    """Yield GRUB's folder on the own disk of a machine that runs as a node."""
     with disks.mounted(device) as top:
-        remove_entry(top / "grub" if (top / "grub").is_dir() else top / "boot/grub")
+        yield top / "grub" if (top / "grub").is_dir() else top / "boot/grub"

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import ipaddress
-import platform
 import shutil
 from pathlib import Path
 
@@ -19,9 +18,8 @@ LOADERS = ("/usr/lib/ipxe/undionly.kpxe", "/usr/lib/ipxe/snponly.efi")
 SCRIPT = "#!ipxe\nkernel vmlinuz {words}\ninitrd initrd.img\ninitrd ramdisk\nboot\n"
 
 
-def add_files(machine: Machine) -> None:
-    """Prepare the boot of `machine` with this node's kernel."""
-    kernel = platform.release()
+def add_files(machine: Machine, kernel: str) -> None:
+    """Prepare the boot of `machine`."""
     FOLDER.mkdir(0o700, parents=True, exist_ok=True)
     for loader in LOADERS:
         shutil.copy(loader, FOLDER)

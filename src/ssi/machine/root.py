@@ -13,7 +13,7 @@ from ssi.common.calling import call
 from ssi.common.errors import SsiError
 from ssi.common.machine import Charter
 from ssi.host.build.options import Report
-from ssi.host.build.overlay import render_hosts
+from ssi.host.build.overlay import OURS, render_hosts
 from ssi.host.paths import CHARTER, SHIPPED
 from ssi.machine import disks, table
 from ssi.node.root import JOURNAL_MIB
@@ -76,3 +76,11 @@ def make_root(device: str, charter: Charter, first: table.Row, report: Report) -
         secret.touch(0o600)
         secret.write_bytes(wire.encode(charter))
         os.sync()  # the unmount of Linux 6.12's gfs2 may drop unwritten data
+
+
+def renew_software() -> None:
+    """Replace our own programs in the running cluster's root, as /sbin/install-root does."""
+    shutil.rmtree(f"/{OURS}/src", ignore_errors=True)
+    unpack = ("tar", "-xpf", str(SHIPPED / "software.tar"), "-C", "/")
+    call(*unpack, "--wildcards", "./usr/*")
+    call(*unpack, "--exclude=./usr", "--skip-old-files")

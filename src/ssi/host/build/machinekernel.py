@@ -24,7 +24,7 @@ from ssi.host.build.source import (
 from ssi.host.paths import TOP
 
 REQUIRED = kconfig.FRAGMENTS / "machine/required.config"
-OBJECTS_AN_OPTION = 2.5
+OBJECTS_AN_OPTION = 2.2
 """An estimate for the progress."""
 
 

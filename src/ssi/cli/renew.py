@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi renew`: give all real machines the ssi and the kernel that apt has installed in the root.
+
+All machines must be up. Reboot the cluster afterwards: nodes of two versions do not work together.
+"""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+
+from ssi.cli.create import administering
+from ssi.cli.machines import find_up
+from ssi.cli.output import print_line
+from ssi.cli.progress import reporting
+from ssi.common import wire
+from ssi.common.calling import call
+from ssi.common.machine import FILE, Machine
+from ssi.machine import grub, netboot, root, system, table
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--kernel", metavar="VERSION",
+                        help="a kernel in /boot (the newest -ssi, else the running)")  # fmt: skip
+    parser.add_argument("--here", action="store_true", help="only this machine's boot entry")
+
+
+def _renew_entry(kernel: str) -> None:
+    machine = wire.load(Machine, wire.decode(Path(f"/proc/1/root{FILE}").read_bytes()))
+    if device := table.read_rows()[machine.node].device:
+        with grub.opened(device) as folder:
+            grub.add_entry(machine, kernel, folder)
+    else:
+        netboot.add_files(machine, kernel)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Renew the boot entries, and our programs in the root."""
+    with administering():
+        table.read_charter()
+        kernel = system.choose_kernel(args.kernel)
+        if args.here:
+            _renew_entry(kernel)
+            return 0
+        with reporting() as report:
+            for node in sorted(find_up([str(node) for node in table.read_rows()])):
+                report.step(f"renew node{node}'s boot entry")
+                call("onnode", "-p", str(node), "ssi", "renew", "--here", "--kernel", kernel)
+            report.step("renew ssi's programs in the root")
+            root.renew_software()
+    print_line(f"After `reboot` all nodes run this ssi and Linux {kernel}")
+    return 0

@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Two machines with Debian's own kernel, and the root on their internal disks."""
+
+from __future__ import annotations
+
+import json
+
+import pexpect
+import pytest
+
+from support.clusters import wait_until
+from support.debian import make_disk
+from support.machines import PATIENT, boot, make_mirror, rack, survive, wait_whole
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory):
+    with rack(tmp_path_factory.mktemp("rack"), *make_disk(stock=True), shared=False) as three:
+        make_mirror(*three[:2], PATIENT)
+        yield three
+
+
+def test_missing_features_are_named_and_refused(machines):
+    alpha = machines[0]
+    features = json.loads(alpha.run("cluster features --json"))
+    assert [one["feature"] for one in features if one["present"] == "yes"] == ["gfs2", "dlm"]
+    assert "lacks the feature fifos" in alpha.run("ssi logs 2")
+    assert "not implemented" in alpha.try_run("ipcmk -Q").err
+
+
+def test_processes_are_seen_moved_and_killed(machines):
+    alpha, beta, _ = machines
+    pid = alpha.run("setsid sleep 1000 >/dev/null 2>&1 & echo $!").strip()
+    wait_until(lambda: beta.try_run(f"ps -o comm= {pid}").out == "sleep\n", "ps finds the process")
+    assert alpha.run(f"migrate 2 {pid} && where_pid {pid} && kill {pid}") == "2\n"
+    moves = "sh -c 'migrate 2 $$; hostname; migrate 1 $$; hostname'"
+    assert alpha.run(moves) == "node2\nnode1\n"
+
+
+def test_two_nodes_overwrite_no_output(machines):
+    alpha = machines[0]
+    assert alpha.run("{ echo a; onnode 2 echo b; echo c; } >out; cat out") == "a\nb\nc\n"
+    alpha.run("rm -f log; onall sh -c 'for i in $(seq 400); do echo $i; done >>log'")
+    assert alpha.run("wc -l <log") == "800\n"
+
+
+def test_a_foreign_reader_stops_and_goes_on(machines):
+    with pexpect.spawn(f"ssh -tF {machines[0].config} alpha", timeout=60) as shell:
+        for seen, typed in (
+            ("# ", "onnode 2 sh -c 'echo rea\"\"dy; exec sed s/a/b/g'\r"), ("ready", "aa\r"),
+            ("bb", "\x1a"), ("Stopped.*# ", "fg\r"), ("sed", "aaa\r"), ("bbb", "\x03"),
+        ):  # fmt: skip
+            shell.expect(seen)
+            shell.send(typed)
+        shell.expect("# ")
+    assert "Traceback" not in machines[0].run("ssi logs")
+
+
+def test_the_older_half_waits_for_the_half_that_went_on(machines):
+    alpha, beta, _ = machines
+    survive(machines, beta, alpha.pull_plug)
+    records = beta.run("cat journal")
+    beta.run("sync")
+    beta.pull_plug()
+    alpha.switch_on()
+    alpha.wait_said("waiting for the root's nodes")
+    boot(beta)
+    alpha.wait_login()
+    wait_whole(alpha)
+    beta.pull_plug()
+    assert alpha.run("cat journal") == records
