@@ -46,6 +46,8 @@ static pid_t fork_with(int given, int *line)
 	if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair))
 		return -1;
 	(void)setsockopt(pair[0], SOL_SOCKET, SO_SNDBUFFORCE, &room, sizeof(room));
+	/* The default is below the largest answer. This option needs no privilege, which a holder may lack. */
+	(void)setsockopt(pair[1], SOL_SOCKET, SO_SNDBUF, &room, sizeof(room));
 	/* A holder's workers share the holder's SEM_UNDO adjustments. */
 	child = is_holder ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
 	if (!child)

@@ -414,3 +414,8 @@ def test_a_node_whose_devices_are_used_leaves(trio: Cluster) -> None:
         trio.run(1, "clusternode_shutdown", "3")
         wait_until(lambda: trio.sees_all(1, 2), "it has left")
         assert refused(here, "read", zero, 3) == errno.EIO
+
+
+def test_a_large_read_of_a_foreign_disk_returns(trio: Cluster) -> None:
+    script = "timeout -s9 20 dd if=/devfs/node2/ubdb bs=1M count=2 iflag=fullblock | wc -c"
+    assert int(trio.run(1, "sh", "-c", script)) == 2 << 20
