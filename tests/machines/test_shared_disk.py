@@ -107,6 +107,7 @@ def test_an_administrator_works_by_ssh(machines, tmp_path):
     ] * 2
     done = run("exec", "2", "--", "sh", "-c", "cat; uname -n; exit 3")
     assert (done.returncode, done.stdout) == (3, "innode2\n")
+    assert run("exec", "2", "stat", "-fc%T", "/dev").stdout == "tmpfs\n"
     assert run("exec", "9", "true").returncode == 69
     assert "node2" in run("exec", "all", "uname", "-n").stdout
     assert "warden: phase ready" in run("logs", "2").stdout

@@ -18,6 +18,7 @@ from ssi.host.paths import TOP
 from support.clusters import Result, wait_until
 from support.journal import check_records, start_writers, wait_for_records
 
+SO_SNDBUFFORCE = 32
 BOOT_S = 400
 INSTALL_S = 900
 PATIENT = "--token 8000 --watchdog 15"
@@ -36,6 +37,8 @@ class Hub(threading.Thread):
     def __init__(self):
         super().__init__(daemon=True)
         self.wires = {number: socket.socketpair(type=socket.SOCK_DGRAM) for number in (1, 2, 3)}
+        for ours, _ in self.wires.values():
+            ours.setsockopt(socket.SOL_SOCKET, SO_SNDBUFFORCE, 4 << 20)
         self.cut = set()
         self.heard = None
         """A list collects the frames."""
@@ -100,7 +103,7 @@ class Machine:
         wire, mac = self.hub.wires[self.number][1].fileno(), f"52:54:00:00:0{{}}:0{self.number}"
         argv = [
             "qemu-system-x86_64", "-nodefaults", "-display", "none", "-accel", "tcg", "-smp", "2",
-            "-cpu", "Nehalem", "-m", "1024", "-serial", f"file:{self.console}",
+            "-cpu", "qemu64", "-m", "1024", "-serial", f"file:{self.console}",
             "-serial", f"unix:{self._stem}.shell,server=on,wait=off",
             "-monitor", f"unix:{self._stem}.monitor,server=on,wait=off",
             "-netdev", f"user,id=outside,ipv6=off,hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22",
@@ -257,5 +260,7 @@ def wait_whole(node):
 def make_mirror(first, second, options=""):
     """Install both machines with the root on their own disks."""
     create, join = (f"--mirror /dev/vdb --bmc {one.bmc_url}" for one in (first, second))
-    make_cluster(first, second, f"{create} {options}", join)
+    # The emulation carries only a thousand packets a second.
+    make_cluster(first, second, f"{create} --mtu 32000 {options}", join)
+    first.run("echo 100000 >/proc/sys/dev/raid/speed_limit_min")
     wait_whole(first)

@@ -73,6 +73,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_machine_options(parser)
     parser.add_argument("--network", type=_parse_network, default="10.50.0.0/24",
                         help="unused addresses for the interconnect (%(default)s)")  # fmt: skip
+    parser.add_argument("--mtu", type=int, default=1500,
+                        help="the interconnect's largest packet, which all cards and switches "
+                             "must take (1500)")  # fmt: skip
     parser.add_argument("--token", metavar="MS", type=int, default=3000,
                         help="time after which a silent node is suspected (3000)")  # fmt: skip
     parser.add_argument("--watchdog", metavar="S", type=int, default=10,
@@ -84,11 +87,14 @@ def run(args: argparse.Namespace) -> int:
     """Install node 1."""
     if bool(args.disk) == bool(args.mirror):
         raise UsageError("the root needs either --disk or --mirror")
-    if not (1000 <= args.token <= 60000 and 5 <= args.watchdog <= 120):
-        raise UsageError("--token is from 1000 to 60000, and --watchdog from 5 to 120")
+    for name, low, high in ("mtu", 1400, 32000), ("token", 1000, 60000), ("watchdog", 5, 120):
+        if not low <= getattr(args, name) <= high:
+            raise UsageError(f"--{name} is from {low} to {high}")
     with administering():
         wishes = read_wishes(args)
         with reporting() as report:
-            Installer(wishes, report).create(args.disk, args.network, args.token, args.watchdog)
+            Installer(wishes, report).create(
+                args.disk, args.network, args.mtu, args.token, args.watchdog
+            )
     print_line("After a reboot this machine is node1")
     return 0

@@ -10,6 +10,7 @@ import shlex
 import signal
 import subprocess
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NoReturn
 
 from ssi import api
@@ -45,6 +46,12 @@ def find_up(words: Sequence[str]) -> set[int]:
     return nodes
 
 
+def reach(node: int) -> list[str]:
+    """Return the words that run a command on `node`; root's command gets that node's /dev."""
+    userland = ["nsenter", "--mount=/proc/1/root/run/userland.ns", f"--wdns={Path.cwd()}", "--"]
+    return ["onnode", str(node), "--", *([] if os.getuid() else userland)]
+
+
 def refuse_last_half(leaving: set[int]) -> None:
     """Raise SsiError if the nodes that stay would have no root."""
     disks = json.loads(subprocess.check_output(["cluster", "disks", "--json"]))
@@ -74,18 +81,20 @@ def _list(args: argparse.Namespace) -> int:
 def _execute(args: argparse.Namespace) -> int:
     nodes = find_up([args.node])
     argv = args.argv[1:] if args.argv[:1] == ["--"] else args.argv
+    if not argv:
+        raise UsageError("no command is given", hint="ssi exec NODE -- CMD…")
     if args.ramdisk:
         raise UsageError("--ramdisk is for virtual nodes", hint="see ssi_shell in machines.md")
     if args.no_input:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     limit = ("timeout", "--foreground", str(args.timeout)) if args.timeout else ()
-    how = ("onall", "-n") if len(nodes) > 1 else ("onnode",)
-    _become(*limit, *how, fold_nodes(nodes), "--", *argv)
+    how = ["onall", "-n", fold_nodes(nodes), "--"] if len(nodes) > 1 else reach(*nodes)
+    _become(*limit, *how, *argv)
 
 
 def _log_in(args: argparse.Namespace) -> int:
     [node] = find_up([str(args.node)])
-    _become("onnode", "-p", str(node), os.environ.get("SHELL", "/bin/sh"), "-l")
+    _become(*reach(node), os.environ.get("SHELL", "/bin/sh"), "-l")
 
 
 def _stop(args: argparse.Namespace) -> int:

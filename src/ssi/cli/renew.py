@@ -10,7 +10,7 @@ import argparse
 from pathlib import Path
 
 from ssi.cli.create import administering
-from ssi.cli.machines import find_up
+from ssi.cli.machines import find_up, reach
 from ssi.cli.output import print_line
 from ssi.cli.progress import reporting
 from ssi.common import wire
@@ -45,7 +45,7 @@ def run(args: argparse.Namespace) -> int:
         with reporting() as report:
             for node in sorted(find_up([str(node) for node in table.read_rows()])):
                 report.step(f"renew node{node}'s boot entry")
-                call("onnode", "-p", str(node), "ssi", "renew", "--here", "--kernel", kernel)
+                call(*reach(node), "ssi", "renew", "--here", "--kernel", kernel)
             report.step("renew ssi's programs in the root")
             root.renew_software()
     print_line(f"After `reboot` all nodes run this ssi and Linux {kernel}")

@@ -11,7 +11,7 @@ import argparse
 
 from ssi import api
 from ssi.cli.create import administering
-from ssi.cli.machines import refuse_last_half
+from ssi.cli.machines import reach, refuse_last_half
 from ssi.cli.output import finish_output, print_line
 from ssi.common.calling import call
 from ssi.common.errors import SsiError, UsageError
@@ -35,7 +35,7 @@ def _remove(node: int, *, gone: bool) -> None:
         raise UsageError(f"{table.TABLE} has no node{node}")
     refuse_last_half({node})
     if row.device and is_up:
-        call("onnode", "-p", str(node), "ssi", "rmnode", "--device", row.device)
+        call(*reach(node), "ssi", "rmnode", "--device", row.device)
     elif row.device and not gone:
         # Two machines with one number would each take the other's boot for a death.
         raise SsiError(

@@ -35,6 +35,7 @@ class Charter:
     token_ms: Natural
     disk: SharedDisk | None
     """None: the root is mirrored."""
+    mtu: Natural = 1500
 
     def address_of(self, node: int) -> str:
         """Return a node's address on the interconnect."""

@@ -32,12 +32,12 @@ class Wishes:
     erase: bool
 
 
-def make_charter(network: str, token_ms: int, disk: SharedDisk | None) -> Charter:
+def make_charter(network: str, token_ms: int, disk: SharedDisk | None, mtu: int) -> Charter:
     """Return the charter of a new cluster, with new keys."""
     secret = secrets.token_bytes(32)
     private = (derive_key(secret, f"node{node}") for node in range(1, MAX_NODE + 1))
     public = tuple(call("wg", "pubkey", given=key).strip() for key in private)
-    return Charter(secret, public, network, token_ms, disk)
+    return Charter(secret, public, network, token_ms, disk, mtu)
 
 
 def check_storage(node: int, *, shared: bool, has_half: bool, has_bmc: bool) -> None:
@@ -75,14 +75,16 @@ class Installer:
         self._report.step(f"add the boot entry for Linux {self._kernel}")
         grub.add_entry(machine, self._kernel)
 
-    def create(self, disk: Path | None, network: str, token_ms: int, watchdog_s: int) -> None:
+    def create(
+        self, disk: Path | None, network: str, mtu: int, token_ms: int, watchdog_s: int
+    ) -> None:
         """Make node 1, with the root on the shared `disk` or on a mirror."""
         self._check(1, shared=bool(disk))
         if disk:
             disks.check_disk(disk, erase=self._wishes.erase)
         self._report.step("make the partitions and the keys")
         shared = disks.make_shared(disk, watchdog_s) if disk else None
-        charter = make_charter(network, token_ms, shared)
+        charter = make_charter(network, token_ms, shared, mtu)
         machine = self._describe(charter, 1)
         row = Row(1, charter.address_of(1), self._mac, self._device)
         with (

@@ -3,15 +3,12 @@
 
 from __future__ import annotations
 
-import logging
 import zlib
 from pathlib import Path
 
 from ssi.node.cluster import Cluster
 from ssi.node.porter.homes import Homes
 from ssi.node.state.objects import Home, Table
-
-logger = logging.getLogger(__name__)
 
 RANGE = Path("/proc/sys/kernel/ipc_range")
 """image/kernel/patches/ipc-range.patch"""
@@ -41,8 +38,7 @@ def range_of(identifier: int) -> int:
 def claim_range(cluster: Cluster) -> None:
     """Have this kernel give identifiers that no living object of the cluster has."""
     if not RANGE.exists():
-        logger.warning("IPC objects are each node's own: %s is missing", RANGE)
-        return
+        return  # a stock kernel: the filter refuses these calls
     own = int(RANGE.read_text())
     ranges = Homes(cluster, Table.RANGE)
     if not own:

@@ -18,6 +18,7 @@ from ssi.common.machine import Bmc
 logger = logging.getLogger(__name__)
 
 ANSWER_S = 10
+OFF_S = 15
 AGAIN_S = 2.0
 HEAD_START_S = 3.0
 """sbd begins so long after the BMC: a BMC without power would hold sbd up beyond a turn."""
@@ -64,14 +65,20 @@ async def is_off(bmc: Bmc) -> bool:
 
 async def switch_off(bmc: Bmc) -> None:
     """Return when the BMC says that the power is off; raises SsiError."""
-    with contextlib.suppress(SsiError):  # some BMCs refuse the order for a machine that is off
+    try:
         if bmc.kind == "ipmi":
             await _ask_ipmi(bmc, "off")
         else:
             order = '{"ResetType": "ForceOff"}'
             await _ask_redfish(bmc, "/Actions/ComputerSystem.Reset", "--json", order)
-    if not await is_off(bmc):
-        raise SsiError("the BMC says that the power is still on")
+    except SsiError:
+        if not await is_off(bmc):  # some BMCs refuse the order for a machine that is off
+            raise
+    for _ in range(OFF_S):  # a repeated order may restart the BMC's sequence
+        if await is_off(bmc):
+            return
+        await asyncio.sleep(1)
+    raise SsiError("the BMC says that the power is still on")
 
 
 async def start_sbd(device: str, node: int) -> None:

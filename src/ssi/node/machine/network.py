@@ -18,7 +18,7 @@ INTERFACE, TUNNEL = "ssi0", "ssi-wg"
 TUNNEL_PORT, VXLAN_PORT = 750, 751
 """Only root may listen on ports below 1024."""
 TUNNEL_NETWORK = "192.168.51"
-TUNNEL_MTU = 1440
+TUNNEL_HEADERS = 60
 INTERFACES = Path("/sys/class/net")
 
 # Linux accepts a packet for any of its addresses on any interface. corosync (5405), the DLM (21064)
@@ -79,8 +79,8 @@ def open_interconnect(machine: Machine) -> None:
     # Users' packets to the tunnel are dropped, unless they come from VXLAN's low source port.
     links = f"""
         address replace {machine.charter.interface_of(machine.node)} dev {wire}
-        link set {wire} up
-        link add {TUNNEL} up mtu {TUNNEL_MTU} type wireguard
+        link set {wire} up mtu {machine.charter.mtu}
+        link add {TUNNEL} up mtu {machine.charter.mtu - TUNNEL_HEADERS} type wireguard
         address add {own}/24 dev {TUNNEL}
         link add {INTERFACE} address {node_mac(machine.node)} type vxlan id 1 dev {TUNNEL} \
             local {own} dstport {VXLAN_PORT} srcport {VXLAN_PORT} {VXLAN_PORT + 1}

@@ -8,16 +8,24 @@ from pathlib import Path
 
 from ssi.common.half import CREATE, Half, read_half
 from ssi.node.root import run
+from ssi.node.smallfiles import read_record
 from ssi.node.waiting import by_own_thread
 
 DEVICE = Path("/dev/md50")
 FOLDER = Path("/sys/block/md50/md")
+START_READ_ONLY = Path("/sys/module/md_mod/parameters/start_ro")
+"""Debian sets this parameter, and md then writes no superblock before the first write."""
 
 
 def is_running() -> bool:
     """Tell whether the array takes requests."""
     size = FOLDER.with_name("size")
     return size.exists() and int(size.read_text()) > 0
+
+
+def is_degraded() -> bool:
+    """Tell whether a half of the running array is missing or incomplete."""
+    return read_record(f"{FOLDER}/degraded") != "0\n"
 
 
 def read_members() -> dict[str, list[str]]:
@@ -48,6 +56,7 @@ async def start_alone(own: Path) -> None:
     """Run the mirror on this node's half."""
     if FOLDER.exists():
         await stop()
+    START_READ_ONLY.write_text("0")
     await run("mdadm", "--assemble", "--run", str(DEVICE), str(own))
 
 

@@ -90,11 +90,13 @@ def connect(export: Export, boot: str, alive_s: int) -> Path:
     No request fails by a timeout: requests wait for another path, or for `disconnect`.
     """
     if export not in list_connected():
-        Path("/dev/nvme-fabrics").write_text(
+        options = (
             f"transport=tcp,traddr={node_address(export.node)},trsvcid={export.port},"
             f"nqn={PREFIX}{export.name},hostnqn={PREFIX}{boot},hostid={boot},nr_io_queues=1,"
             f"queue_size=16,keep_alive_tmo={alive_s},reconnect_delay=1,ctrl_loss_tmo=-1"
         )
+        with Path("/dev/nvme-fabrics").open("wb", buffering=0) as fabrics:
+            fabrics.write(options.encode())
     controller = list_connected().get(export)
     for path in controller.glob("nvme*c*n*") if controller else ():
         device = Path("/dev", f"{path.name.partition('c')[0]}n{path.name.rpartition('n')[2]}")

@@ -29,18 +29,20 @@ from ssi.node.waiting import by_own_thread
 logger = logging.getLogger(__name__)
 
 LOOK_S = 0.25
+AGAIN_S = 3.0
 COMPLAIN_S = 15.0
 WHOLE_S = 20.0
 """A storage node's boot waits so long for its half; a longer copy goes on in the background."""
 
 
-async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
-    """Take a step again and again; log a step that keeps failing."""
-    quiet_s = time.monotonic()
+async def _repeat(step: Callable[[], Awaitable[None]], look: Callable[[], object]) -> None:
+    """Take a step whenever `look` sees a change; log a step that keeps failing."""
+    quiet_s, seen = time.monotonic(), None
     while True:
         try:
-            await step()
-            quiet_s = time.monotonic()
+            if (now := look()) != seen or time.monotonic() > quiet_s + AGAIN_S:
+                await step()
+                quiet_s, seen = time.monotonic(), now
         except (OSError, SsiError) as error:
             if time.monotonic() > quiet_s + COMPLAIN_S:
                 quiet_s = time.monotonic()
@@ -76,6 +78,9 @@ class MirroredDisk(root.Disk):
     def _mirror(self) -> Mirror:
         return self._cluster.state.mirror
 
+    def _look(self) -> object:
+        return self._mirror, self._view.last, self._serves and array.is_degraded()
+
     def _propose(self, operation: str, **fields: object) -> None:
         self._cluster.propose("mirror", operation, boot=self._cluster.boot, **fields)
 
@@ -105,7 +110,9 @@ class MirroredDisk(root.Disk):
             self._propose("offer", half=half)
             steps["lead"] = partial(self._lead, self._own)
         async with asyncio.TaskGroup() as group:
-            self._steps = {name: group.create_task(_repeat(step)) for name, step in steps.items()}
+            self._steps = {
+                name: group.create_task(_repeat(step, self._look)) for name, step in steps.items()
+            }
 
     async def open(self) -> str:
         """Wait for the leader; return the root's device."""
@@ -139,6 +146,7 @@ class MirroredDisk(root.Disk):
         self._steps["lead"].cancel()
         if self._serves:
             await by_own_thread(partial(nvme.withdraw, self._root_at(node)))
+            self._serves = False
             await array.stop()
             await _disconnect_all(HALF_PORT)
         elif all_leave:
