@@ -71,7 +71,7 @@ def measure_shared(folder: Path, rounds: int) -> None:
             second.wait_login()
             by_time.append(survive(machines, first, second.pull_plug))
             second.bmc.send_signal(signal.SIGCONT)
-        assert first.console.read_bytes().count(b"ipmi confirms") == rounds
+        assert first.console.read_bytes().count(b"the BMC confirms") == rounds
     print_compared("login, s: node, kernel alone", boots, bare)
     print_compared("crash to write, s: sbd, IPMI", by_time, by_sight)
 

@@ -57,6 +57,20 @@ def test_the_howto_works_as_printed(machines):
     assert said.split() == [word for _, printed in demos for word in printed]
 
 
+MOVES = """
+import os, socket, subprocess, sys
+line = socket.create_connection((sys.argv[1], 22), 60)
+line.recv(100)
+subprocess.run(["migrate", "2", str(os.getpid())], check=True)
+line.send(b"SSH-2.0-test\\r\\n")
+print(os.uname().nodename, bool(line.recv(100)))
+"""
+
+
+def test_a_connection_moves_through_the_tunnel(machines):
+    assert machines[0].run(shlex.join(["python3", "-c", MOVES, "node1"])) == "node2 True\n"
+
+
 def test_the_first_machine_crashes_and_no_record_is_lost(machines):
     alpha, beta, _ = machines
     survive(machines, beta, alpha.pull_plug)
@@ -69,7 +83,7 @@ def test_a_split_leaves_the_lower_node_and_the_other_cannot_found(machines):
     boot(alpha, beta)
     survive(machines, alpha, lambda: alpha.hub.cut.add(2))
     assert not beta.is_on
-    alpha.wait_said("ipmi confirms node2's death")
+    alpha.wait_said("the BMC confirms node2's death")
     beta.switch_on()
     beta.wait_said("waiting for node 1, which uses the disk")
     alpha.hub.cut.clear()

@@ -56,7 +56,7 @@ def refuse_last_half(leaving: set[int]) -> None:
     """Raise SsiError if the nodes that stay would have no root."""
     disks = json.loads(subprocess.check_output(["cluster", "disks", "--json"]))
     whole = {disk["node"] for disk in disks if disk["state"] in {"shared", "leader", "whole"}}
-    if whole <= leaving and set(api.membership().members) - leaving:
+    if whole <= leaving and table.read_rows().keys() - leaving:
         raise SsiError("no whole half of the root would be left", hint="see `cluster disks`")
 
 

@@ -54,7 +54,7 @@ class Invitation:
 async def offer(
     invitation: Invitation, charter: Charter, within_s: float, announce: Callable[[], None]
 ) -> None:
-    """Serve the invitation until a machine has accepted, and list that machine."""
+    """Serve the invitation to the first machine with the code, and list that machine."""
     callers: asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = asyncio.Queue()
     server = await asyncio.start_server(
         lambda reader, writer: callers.put_nowait((reader, writer)), str(invitation.host.ip), PORT,
@@ -63,24 +63,23 @@ async def offer(
     announce()
     try:
         async with asyncio.timeout(within_s):
-            while True:
-                reader, writer = await callers.get()
-                with contextlib.closing(writer):
-                    if await _welcome(Line(reader, writer), charter, invitation.node):
-                        return
+            reader, writer = await callers.get()
+            server.close()
+            with contextlib.closing(writer):
+                await _welcome(Line(reader, writer), charter, invitation.node)
     except TimeoutError:
         raise TimedOut("the invitation has ended, and no machine has joined") from None
     finally:
         server.close()
 
 
-async def _welcome(line: Line, charter: Charter, node: int) -> bool:
+async def _welcome(line: Line, charter: Charter, node: int) -> None:
     await line.send({"charter": charter, "ramdisk": digest_file(BASE)})
-    if told := await line.receive():
-        mac, device = (wire.get_text(told, key) for key in ("mac", "device"))
-        table.replace_row(node, table.Row(node, charter.address_of(node), mac, device))
-        await line.send({"listed": True})
-    return bool(told)
+    if not (told := await line.receive()):
+        raise SsiError("a machine has used the invitation, and has not joined", hint="invite again")
+    mac, device = (wire.get_text(told, key) for key in ("mac", "device"))
+    table.replace_row(node, table.Row(node, charter.address_of(node), mac, device))
+    await line.send({"listed": True})
 
 
 async def accept(invitation: Invitation, apply: Callable[[Charter], table.Row]) -> Charter:

@@ -31,8 +31,11 @@ OF_ONE_MACHINE = (
 """Services that would disturb the ramdisk's devices and daemons."""
 
 
-def _copy_system(root: Path) -> None:
+def _copy_system(root: Path, report: Report) -> None:
     parts = [f"./{part}" for part in PARTS if os.path.ismount(f"/{part}")]
+    for folder in call("findmnt", "--real", "-lno", "TARGET").splitlines():
+        if folder not in {"/", str(root)} and f".{folder}" not in parts:
+            report.note(f"{folder} is another file system, and is not copied")
     tar = ("tar", "--numeric-owner", "--xattrs", "--xattrs-include=*", "-b", "256")
     packing = [*tar, "-cSC", "/", "--one-file-system", "--warning=none", ".", *parts]
     with subprocess.Popen(packing, stdout=subprocess.PIPE) as packer:
@@ -49,6 +52,7 @@ def _add_software(root: Path) -> None:
         "tar", "-xpf", str(SHIPPED / "software.tar"), "-C", str(root), "--exclude=./etc/hosts",
         "--exclude=./etc/resolv.conf",
     )  # fmt: skip
+    (root / "boot/grub/grub.cfg").unlink()  # or each new kernel would run update-grub
     hosts = root / "etc/hosts"
     hosts.write_text(render_hosts() + (hosts.read_text() if hosts.exists() else ""))
     if (resolver := Path("/etc/resolv.conf")).is_symlink() and resolver.exists():
@@ -68,7 +72,7 @@ def make_root(device: str, charter: Charter, first: table.Row, report: Report) -
     call("mkfs.gfs2", "-qOK", "-p", "lock_dlm", "-t", "ssi:root", "-j2", f"-J{JOURNAL_MIB}", device)
     options = "noatime,acl,lockproto=lock_nolock"
     with disks.mounted(device, "-t", "gfs2", "-o", options) as root:
-        _copy_system(root)
+        _copy_system(root, report)
         _add_software(root)
         Path(f"{root}{table.TABLE}").write_text(f"{table.HEAD}{first}\n")
         secret = Path(f"{root}{CHARTER}")

@@ -113,3 +113,11 @@ def test_a_new_boot_confirms_the_old_boots_death():
     councils[1].hear(councils[2].own, 2)  # a late report
     assert councils[1].own.deaths == {2: Death("boot2")}
     assert councils[1].list_victims(100) == []
+
+
+def test_a_silent_voter_is_fenced_although_no_ring_has_shown_it():
+    councils = make((1, 2))
+    councils[2].look(frozenset({1, 2}), 0)
+    councils[1].hear(councils[2].own, 0)
+    councils[1].look(frozenset({1}), TURN_S)
+    assert councils[1].list_victims(TURN_S) == [councils[2].own]

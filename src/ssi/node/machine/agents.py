@@ -107,18 +107,19 @@ async def _insist(node: int, attempt: Callable[[], Awaitable[object]], after_s: 
             return
 
 
-async def fence(node: int, bmc: Bmc | None, sbd: str | None) -> None:
+async def fence(node: int, bmc: asyncio.Task[Bmc] | None, sbd: str | None) -> None:
     """Return when `node` is dead beyond doubt, however long that takes."""
     ways = []
     if bmc:
-        ways.append(asyncio.create_task(_insist(node, partial(switch_off, bmc), 0), name=bmc.kind))
+
+        async def switch() -> None:
+            await switch_off(await bmc)
+
+        ways.append(asyncio.create_task(_insist(node, switch, 0), name="the BMC"))
     if sbd:
         poison = partial(_run, "sbd", "-d", sbd, "message", f"node{node}", "off")
         after_s = HEAD_START_S if bmc else 0
         ways.append(asyncio.create_task(_insist(node, poison, after_s), name="sbd"))
-    if not ways:
-        logger.error("no agent can fence node%d: the root waits until that machine reboots", node)
-        await asyncio.Event().wait()
     try:
         done, _ = await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
     finally:

@@ -107,7 +107,9 @@ class Council:
         """Compare corosync's ring with the reports."""
         self._met |= ring & self.others.keys()
         for node in self.others.keys() - ring:
-            if self.own.rank is not Rank.JOINER and node in self._met:
+            # ssid may have reported no ring with that node, although the DLM has met the node.
+            is_lost = self.others[node].rank is not Rank.JOINER and self._is_silent(node, now_s)
+            if self.own.rank is not Rank.JOINER and (node in self._met or is_lost):
                 if not self.is_harmless(node, now_s):
                     self.suspect(node, now_s)
             elif self._is_silent(node, now_s) and node not in self._suspects:

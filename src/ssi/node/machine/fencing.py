@@ -20,7 +20,7 @@ from ssi.node.machine.council import Council, Death, Report
 logger = logging.getLogger(__name__)
 
 SOCKET = "/run/warden/fence"
-CHECK_S = 30.0
+CHECK_S = 3.0
 
 
 class Fencing:
@@ -51,14 +51,14 @@ class Fencing:
                 one.boot == other.boot for one in self._council.list_victims(time.monotonic())
             )
 
-        checking = asyncio.create_task(_check_bmc(other))
+        checking = other.bmc and asyncio.create_task(_check_bmc(other.node, other.bmc))
         try:
             await self._changes.wait_for(is_victim)
-            bmc = checking.result() if checking.done() else None
+            logger.warning("node%d does not answer, and is fenced", other.node)
+            await agents.fence(other.node, checking, self._sbd)
         finally:
-            checking.cancel()
-        logger.warning("node%d does not answer, and is fenced", other.node)
-        await agents.fence(other.node, bmc, self._sbd)
+            if checking:
+                checking.cancel()
         self._council.bury(other.node, Death(other.boot))
         self._changes.tell()
 
@@ -78,17 +78,20 @@ class Fencing:
                 await line.send({"id": get_text(request, "id"), "dead": True})
 
 
-async def _check_bmc(other: Report) -> Bmc | None:
+async def _check_bmc(node: int, bmc: Bmc) -> Bmc:
     """Return a BMC once the BMC has shown its running machine as on.
 
     A mistyped address may lead to a machine that is off, whose BMC would confirm any death.
     """
-    while other.bmc:
+    said = ""
+    while True:
         try:
-            if not await agents.is_off(other.bmc):
-                break
-            logger.error("node%d's BMC says that the power is off, and is not trusted", other.node)
+            if not await agents.is_off(bmc):
+                logger.info("node%d's BMC answers", node)
+                return bmc
+            problem = "the BMC has never shown the power as on"
         except SsiError as error:
-            logger.error("node%d's BMC cannot fence: %s", other.node, error)
+            problem = str(error)
+        if problem != said:
+            logger.error("node%d's BMC cannot fence: %s", node, said := problem)
         await asyncio.sleep(CHECK_S)
-    return other.bmc

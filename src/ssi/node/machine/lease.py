@@ -63,7 +63,6 @@ class Lease:
 
         A stale lease proves no death, so `fence` must confirm the death of that lease's holder.
         """
-        was_held = self._held
         await self.write(held=True)
         first = await self._read_others()
 
@@ -76,5 +75,5 @@ class Lease:
                 await asyncio.gather(*map(fence, holders))
         # A read of many blocks is not atomic, and a holder may have admitted a node meanwhile.
         if changed := await list_changed():
-            await self.write(held=was_held)
+            await self.write(held=False)
         return changed

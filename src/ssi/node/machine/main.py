@@ -72,12 +72,11 @@ async def _run() -> int:
     except (OSError, SsiError) as error:
         logger.error("this machine cannot be a node: %s", error)
         return NOT_STARTED
-    how = ""
     try:
-        how = await warden.run()
+        await warden.run()
     except* (OSError, SsiError) as errors:
-        logger.error("switching off: %s", errors.exceptions[0])
-    return REBOOT if how == "reboot" else POWER_OFF
+        logger.error("this node ends: %s", errors.exceptions[0])
+    return REBOOT if warden.going == "reboot" else POWER_OFF
 
 
 def main() -> None:

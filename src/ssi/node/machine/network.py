@@ -38,6 +38,11 @@ table inet ssi-machine {{
     type filter hook input priority 0
     iifname != "{TUNNEL}" udp dport {VXLAN_PORT} drop
   }}
+  chain no_router {{
+    type filter hook forward priority 0
+    iifname "lo" accept
+    meta nfproto ipv6 iifname != "ssi*" drop
+  }}
   chain users {{
     type filter hook output priority 0
     meta skuid != 0 ip daddr {TUNNEL_NETWORK}.0/24 udp sport >= 1024 drop
@@ -77,11 +82,13 @@ def open_interconnect(machine: Machine) -> None:
     wire, own = find_interface(machine.mac), tunnel_address(machine.node)
     call("nft", "-f", "-", given=FIREWALL)
     # Users' packets to the tunnel are dropped, unless they come from VXLAN's low source port.
+    # Without the rule, the mark of a moved connection would lead VXLAN back into itself.
     links = f"""
         address replace {machine.charter.interface_of(machine.node)} dev {wire}
         link set {wire} up mtu {machine.charter.mtu}
         link add {TUNNEL} up mtu {machine.charter.mtu - TUNNEL_HEADERS} type wireguard
         address add {own}/24 dev {TUNNEL}
+        rule add pref 100 to {TUNNEL_NETWORK}.0/24 lookup main
         link add {INTERFACE} address {node_mac(machine.node)} type vxlan id 1 dev {TUNNEL} \
             local {own} dstport {VXLAN_PORT} srcport {VXLAN_PORT} {VXLAN_PORT + 1}
     """

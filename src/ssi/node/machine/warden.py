@@ -32,6 +32,7 @@ TELL_S = 0.5
 FAREWELLS = 4
 JOURNAL_S = 5.0
 WAITING_S = 30.0
+LEAVE_S = 300.0
 NO_JOURNAL = "no-journal"
 """A phase of a report: the lowest voter adds a journal."""
 
@@ -50,10 +51,11 @@ class Warden:
         self._changes = Changes()
         self._ring: frozenset[int] = frozenset()
         self._told: set[Death] = set()
-        self._going = ""
+        self.going = ""
+        """How this machine is to end: poweroff, halt or reboot."""
 
-    async def run(self) -> str:
-        """Return how this machine ends, once ssid has left; an exception means a crash."""
+    async def run(self) -> None:
+        """Return once ssid has left; an exception means a crash."""
         fencing = Fencing(self._council, self._changes, self._sbd)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work) for work in (
@@ -62,7 +64,12 @@ class Warden:
             )]  # fmt: skip
             if self._lease:
                 tasks.append(group.create_task(self._lease.renew()))
-            await self._changes.wait_for(lambda: self._council.own.phase == "left")
+            await self._changes.wait_for(lambda: bool(self.going))
+            try:
+                async with asyncio.timeout(LEAVE_S):
+                    await self._changes.wait_for(lambda: self._council.own.phase == "left")
+            except TimeoutError:
+                raise SsiError(f"the node has not left within {LEAVE_S:.0f} s") from None
             for task in tasks:
                 task.cancel()
         if self._lease:
@@ -70,7 +77,6 @@ class Warden:
         for _ in range(FAREWELLS):
             self._report()
             await asyncio.sleep(TELL_S / FAREWELLS)
-        return self._going
 
     def _report(self, **changed: Any) -> None:  # noqa: ANN401 - the fields of a report
         own = self._council.own
@@ -86,10 +92,13 @@ class Warden:
         council = self._council
         while True:
             # A node that has unmounted loses its ring in order, and suspects no node.
-            if not self._going or has_lockspace():
+            if not self.going or has_lockspace():
                 council.look(self._ring, time.monotonic())
                 if council.has_lost():
                     raise SsiError("the network came apart, and another side goes on")
+            if council.own.rank is Rank.ADMITTED and not council.convene().voters:
+                self.going = self.going or "reboot"  # this node's lease would keep a founder out
+                raise SsiError("the last node with the root has gone during this boot")
             self._report()
             self._tell_deaths()
             await asyncio.sleep(TELL_S)
@@ -174,8 +183,8 @@ class Warden:
             case "no-journal":
                 self._report(phase=NO_JOURNAL)
             case "going":
-                self._going = wire.get_text(message, "how")
-            case "trouble" if not self._going:
+                self.going = wire.get_text(message, "how")
+            case "trouble" if not self.going:
                 logger.error("%s", message.get("text"))
             case "trouble" | "dying":
                 raise SsiError(str(message.get("text") or message.get("why")))

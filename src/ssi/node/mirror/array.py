@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+from ssi.common.errors import SsiError
 from ssi.common.half import CREATE, Half, read_half
 from ssi.node.root import run
 from ssi.node.smallfiles import read_record
@@ -69,8 +70,8 @@ async def record_alone(own: Path) -> None:
 
 async def add(other: Path, half: Half) -> None:
     """Copy to a half the writes that the half has missed; a blank half gets everything."""
-    if half.alone:  # both halves have gone on, and md's bitmap knows only this half's writes
-        await run("mdadm", "--zero-superblock", str(other))
+    if half.alone:
+        raise SsiError("both halves have run alone: wipe the half whose writes may be lost")
     await run("mdadm", str(DEVICE), "--add", str(other))
 
 

@@ -202,7 +202,8 @@ class MirroredDisk(root.Disk):
         if "faulty" in members.pop(own.name):
             give_up(self._host, "its half of the root has failed")
         is_connected = other in nvme.list_connected()
-        is_whole = is_connected and any("in_sync" in flags for flags in members.values())
+        flags = {flag for some in members.values() for flag in some}
+        is_whole = is_connected and "in_sync" in flags and "faulty" not in flags
         if is_whole != (other.name in mirror.whole):
             logger.warning("node%d's half is %s", other.node, "whole" if is_whole else "missing")
             self._propose("whole", others=[other.name] * is_whole)
