@@ -79,13 +79,14 @@ def measure_shared(folder: Path, rounds: int) -> None:
 def measure_mirror(folder: Path) -> None:
     """Print a write with fsync on the mirror, beside ext4 on the machine's own disk."""
     with rack(folder, *make_disk(), shared=False) as machines:
-        make_mirror(*machines[:2])
+        make_mirror(machines[0], machines[1])
         for name, node in zip(("leader", "other node"), machines, strict=False):
             node.run("mount /dev/vda1 /mnt")
             times: dict[str, list[float]] = {"/root/synced": [], "/mnt/synced": []}
             for path in [*times] * 3:
                 times[path].append(float(node.run(shlex.join(["python3", "-c", SYNCS, path]))))
-            print_compared(f"fsync, ms: {name}, local", *times.values(), scale=1000)
+            mirror, local = times.values()
+            print_compared(f"fsync, ms: {name}, local", mirror, local, 1000)
 
 
 def main() -> None:

@@ -224,6 +224,7 @@ def answers(cluster: Cluster, node: int) -> bool:
     return cluster.try_run(node, "cluster").out == "1-3\n"
 
 
+@pytest.mark.slow
 def test_a_stream_while_daemons_are_killed(trio: Cluster, fifo: str) -> None:
     """Every byte comes once and in order, whichever daemon is killed."""
     chance = random.Random(SEED)

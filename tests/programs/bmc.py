@@ -5,10 +5,10 @@ import contextlib
 import socket
 import sys
 
-from pyghmi.ipmi.bmc import Bmc
+from pyghmi.ipmi.bmc import Bmc  # type: ignore[import-untyped]
 
 
-class Switch(Bmc):
+class Switch(Bmc):  # type: ignore[misc]
     def get_power_state(self):
         with socket.socket(socket.AF_UNIX) as monitor:
             return "off" if monitor.connect_ex(sys.argv[2]) else "on"

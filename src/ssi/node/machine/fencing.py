@@ -51,7 +51,7 @@ class Fencing:
                 one.boot == other.boot for one in self._council.list_victims(time.monotonic())
             )
 
-        checking = other.bmc and asyncio.create_task(_check_bmc(other.node, other.bmc))
+        checking = asyncio.create_task(_check_bmc(other.node, other.bmc)) if other.bmc else None
         try:
             await self._changes.wait_for(is_victim)
             logger.warning("node%d does not answer, and is fenced", other.node)

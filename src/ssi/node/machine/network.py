@@ -88,7 +88,7 @@ def open_interconnect(machine: Machine) -> None:
         link set {wire} up mtu {machine.charter.mtu}
         link add {TUNNEL} up mtu {machine.charter.mtu - TUNNEL_HEADERS} type wireguard
         address add {own}/24 dev {TUNNEL}
-        rule add pref 100 to {TUNNEL_NETWORK}.0/24 lookup main
+        rule add pref 100 iif lo to {TUNNEL_NETWORK}.0/24 lookup main
         link add {INTERFACE} address {node_mac(machine.node)} type vxlan id 1 dev {TUNNEL} \
             local {own} dstport {VXLAN_PORT} srcport {VXLAN_PORT} {VXLAN_PORT + 1}
     """

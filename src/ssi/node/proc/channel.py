@@ -16,7 +16,6 @@ import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ssi.common.errors import ProtocolError
-from ssi.node import features
 from ssi.node.proc import fuse
 from ssi.node.proc.fuse import ERESTARTSYS, UNANSWERED, Op, Request
 
@@ -145,8 +144,10 @@ class Channel:
         task = self._writes.get(unique)
         if task and not task.done():
             task.cancel()
-            error = ERESTARTSYS if features.MOUNTS else errno.EINTR
-            self._reply(fuse.pack_reply(unique, error=error))
+            try:
+                os.write(self._fd, fuse.pack_reply(unique, error=ERESTARTSYS))
+            except OSError:  # a stock kernel refuses that error
+                self._reply(fuse.pack_reply(unique, error=errno.EINTR))
 
     def _end(self, error: OSError) -> None:
         asyncio.get_running_loop().remove_reader(self._fd)
