@@ -124,6 +124,8 @@ class Streams:
 
     def hang_up(self) -> None:
         """Hang the terminal up, if there is a terminal: a read then returns the end of input."""
+        if self.terminal < 0:
+            return
         with contextlib.suppress(OSError):
             theirs = fcntl.ioctl(self.terminal, TIOCGPTPEER, os.O_NOCTTY | os.O_CLOEXEC)
             try:
