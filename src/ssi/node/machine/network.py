@@ -41,7 +41,7 @@ table inet ssi-machine {{
   chain no_router {{
     type filter hook forward priority 0
     iifname "lo" accept
-    meta nfproto ipv6 iifname != "ssi*" drop
+    iifname != "ssi*" drop
   }}
   chain users {{
     type filter hook output priority 0

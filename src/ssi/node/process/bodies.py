@@ -476,12 +476,13 @@ class Bodies:
 
     # -- requests from the ghost's node ----------------------------------------------------------
 
-    def _body_of(self, call: Call) -> Body | None:
+    async def _body_of(self, call: Call) -> Body | None:
+        await self.ready.wait()  # a restarted ssid would drop a Ctrl-C for an unknown body
         body = self._by_id.get(wire.get_text(call.body, "id"))
         return body if body and body.home == call.node else None
 
     async def _answer_signal(self, call: Call) -> Message:
-        body = self._body_of(call)
+        body = await self._body_of(call)
         once = wire.get_text(call.body, "once")
         if body is None or body.status is not None or once in self._heard:
             return {}
@@ -517,7 +518,7 @@ class Bodies:
         return [body.pid]
 
     async def _answer_orphan(self, call: Call) -> Message:
-        if (body := self._body_of(call)) and body.status is None and body.parent:
+        if (body := await self._body_of(call)) and body.status is None and body.parent:
             await self._orphan(body)
         return {}
 
@@ -548,7 +549,7 @@ class Bodies:
     async def _answer_kill(self, call: Call) -> Message:
         if starting := self.starting.get(wire.get_text(call.body, "id")):
             await asyncio.wait({starting})
-        if body := self._body_of(call):
+        if body := await self._body_of(call):
             self._kill(body)
         return {}
 
