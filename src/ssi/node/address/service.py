@@ -96,7 +96,8 @@ class ClusterAddress:
             logger.warning("%s leads nowhere: this kernel has no IPVS: %s", self._begun[0], error)
             return
         self._sockets = sockets
-        with contextlib.closing(ipvs), contextlib.closing(sockets):
+        with contextlib.closing(ipvs), contextlib.closing(sockets), contextlib.ExitStack() as end:
+            end.callback(setattr, self, "_sockets", None)  # the director may ask a node that leaves
             try:
                 await prepare(self._interface)
                 ipvs.hear_connections(self._interface)

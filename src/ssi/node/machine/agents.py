@@ -19,6 +19,8 @@ logger = logging.getLogger(__name__)
 
 ANSWER_S = 10
 OFF_S = 15
+SBD_STARTS = 3
+"""sbd gives up its start on a machine that is slow for a moment."""
 AGAIN_S = 2.0
 HEAD_START_S = 3.0
 """sbd begins so long after the BMC: a BMC without power would hold sbd up beyond a turn."""
@@ -83,16 +85,18 @@ async def switch_off(bmc: Bmc) -> None:
 
 async def start_sbd(device: str, node: int) -> None:
     """Return when sbd obeys messages to this node, and feeds the watchdog; raises SsiError."""
-    # No pipe: the daemon would keep a pipe open.
-    process = await asyncio.create_subprocess_exec(
-        "sbd", "-d", device, "-n", f"node{node}", "watch",
-        env=os.environ | {
-            "SBD_PACEMAKER": "no", "SBD_SYNC_RESOURCE_STARTUP": "no",
-            "SBD_MOVE_TO_ROOT_CGROUP": "no", "SBD_TIMEOUT_ACTION": "noflush,reboot",
-        },
-    )  # fmt: skip
-    if await process.wait():
-        raise SsiError(f"sbd cannot watch {device}")
+    environment = os.environ | {
+        "SBD_PACEMAKER": "no", "SBD_SYNC_RESOURCE_STARTUP": "no",
+        "SBD_MOVE_TO_ROOT_CGROUP": "no", "SBD_TIMEOUT_ACTION": "noflush,reboot",
+    }  # fmt: skip
+    for _ in range(SBD_STARTS):
+        # No pipe: the daemon would keep a pipe open.
+        process = await asyncio.create_subprocess_exec(
+            "sbd", "-d", device, "-n", f"node{node}", "watch", env=environment
+        )
+        if not await process.wait():
+            return
+    raise SsiError(f"sbd cannot watch {device}")
 
 
 async def _insist(node: int, attempt: Callable[[], Awaitable[object]], after_s: float) -> None:
