@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Real machines, as QEMU without KVM: a boot, a crash with each agent, and the mirror's fsync.
 
-The bench installs two clusters, needs root and `make setup ALSO=machines`, and takes 20 minutes.
+The bench installs two clusters, needs root and `make setup ALSO=machines`, and takes 12 minutes.
 """
 
 from __future__ import annotations
