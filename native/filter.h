@@ -111,7 +111,7 @@ static void filter_ipc(struct sock_filter *code, uint32_t range)
  */
 static int filter_install(uint32_t first, uint32_t range)
 {
-	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 18 + IPC_BLOCK };
+	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 20 + IPC_BLOCK };
 	const uint32_t end = first + (1U << PID_BITS);
 	struct sock_filter code[HEAD + CALLS * EACH + 1];
 	struct sock_fprog program = { .filter = code };
@@ -126,7 +126,9 @@ static int filter_install(uint32_t first, uint32_t range)
 	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_ALLOW);
 	code[at++] = (struct sock_filter)FILTER_LOAD(nr);
 	if (!range) {
-		/* A stock kernel would silently give each node another object under one name. */
+		/* A stock kernel would silently give each node another object under one name, and miss file events. */
+		code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_inotify_init, 5, 0);
+		code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_inotify_init1, 4, 0);
 		code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_shmget, 3, 0);
 		code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_semget, 2, 0);
 		code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_msgget, 1, 0);

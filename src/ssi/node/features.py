@@ -82,17 +82,20 @@ MOUNTS = Feature(
     "no /devfs; a process has the /dev of its present node; /proc has links for local entries",
 )  # fmt: skip
 FUTEXES = Feature(
-    "futexes", Path("/dev/futexes").exists, "a semaphore in a file wakes no process of another node"
+    "futexes", Path("/dev/futexes").exists, "a semaphore wakes another node's process a second late"
 )
-NOTICES = Feature("notices", Path("/dev/notices").exists, "inotify misses other nodes' changes")
+NOTICES = Feature("notices", Path("/dev/notices").exists, "inotify_init fails with ENOSYS")
 IPC = Feature("ipc", Path("/dev/segments").exists, "shmget, semget and msgget fail with ENOSYS")
+FIFOS = Feature(
+    "fifos", _function("cuse_fifo_open"), "open fails with EREMOTE while another node has the FIFO"
+)
 
 ALL = (
     Feature("gfs2", _is_fixed("gfs2"), "O_APPEND of two nodes and fsync lose data"),
     Feature("dlm", _is_fixed("dlm"), "a lock request at a node's death may hang"),
     MOUNTS, IPC, FUTEXES, NOTICES,
     Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),
-    Feature("fifos", _function("cuse_fifo_open"), "a FIFO connects only processes of one node"),
+    FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),

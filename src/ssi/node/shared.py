@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ssi.node import features
+from ssi.node import features, sleepers
 from ssi.node.cluster import Cluster
 from ssi.node.devfs.service import Devices
 from ssi.node.fifo.service import Fifos
@@ -35,6 +35,8 @@ class Shared:
         self._parts = [taking.run, fifos.run, devices.run]
         if features.FUTEXES:
             self._parts.append(Futexes(space.asking, ics, launcher).run)
+        else:
+            self._parts.append(sleepers.run)
         if features.NOTICES:
             self._parts.append(Notices(cluster, space.asking, ics).run)
         if features.IPC:

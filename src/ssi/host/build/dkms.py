@@ -11,7 +11,7 @@ from ssi.host.build.digest import digest_files
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import Artifact, remove
 from ssi.host.build.source import FUZZ, Series, fetch_tarball, read_patches
-from ssi.host.paths import TOP
+from ssi.host.paths import IMAGE, TOP
 
 SERIES = "6.12"
 NAME = "ssi-gfs2"
@@ -43,7 +43,8 @@ SCRIPTS = {
 
 
 def _list_fixes() -> list[Path]:
-    return [one for one in read_patches() if re.search("/upstream/(gfs2|dlm)-", str(one))]
+    mails = [one for one in read_patches() if re.search("/upstream/(gfs2|dlm)-", str(one))]
+    return [*mails, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
 
 
 def _unpack(tarball: Path, sources: Path) -> None:

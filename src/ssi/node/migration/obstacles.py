@@ -22,6 +22,7 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.wire import Message
+from ssi.node import features
 from ssi.node.connections.connections import Connections
 from ssi.node.devfs.inodes import FOLDER
 from ssi.node.ics.answering import Call
@@ -157,7 +158,14 @@ class Obstacles(Inquiry):
         usual = Usual({**own, "mnt": mounts})
         if not to_leave:
             return list_obstacles(pid, usual, to_leave=False)
-        return list_obstacles(pid, usual, self._connections.find_obstacles)
+        return list_obstacles(pid, usual, self._find_ties)
+
+    def _find_ties(self, pid: int) -> list[str]:
+        found = list(self._connections.find_obstacles(pid))
+        for fd, target in () if features.FIFOS else list_open(pid):
+            if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
+                found.append(f"descriptor {fd} is a FIFO, and this kernel lacks the feature fifos")
+        return found
 
 
 def _shorten(found: list[str]) -> list[str]:

@@ -16,13 +16,15 @@ _GET_INFO = 0xC040FF0B
 """PIDFD_GET_INFO, with the first version of its structure (include/uapi/linux/pidfd.h)."""
 _INFO = struct.Struct("=Q52xi")
 _MASK_EXIT = 1 << 3
+_UNKNOWN = 255 << 8
+"""Before 6.15 Linux forgets the status of a reaped process, and 0 would claim a success."""
 
 _STAT_STATE, _STAT_EXIT_CODE = 0, 49
 """Fields of /proc/PID/stat behind the name."""
 
 
 async def wait_status(pid: int) -> int:
-    """Wait until a process has ended, and return its wait status; 0 if that is not known."""
+    """Wait until a process has ended, and return its wait status; 0 for an unknown PID."""
     try:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -70,10 +72,10 @@ def read_zombie(pid: int) -> int | None:
 
 
 def _read_info(fd: int) -> int:
-    """Return the wait status of a reaped process; 0 on a kernel older than Linux 6.15."""
+    """Return the wait status of a reaped process."""
     with contextlib.suppress(OSError):
         info = _INFO.pack(_MASK_EXIT, 0)
         mask, status = _INFO.unpack(fcntl.ioctl(fd, _GET_INFO, info))
         if mask & _MASK_EXIT:
             return int(status)
-    return 0
+    return _UNKNOWN
