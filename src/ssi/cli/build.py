@@ -39,6 +39,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                         help="only gfs2 and dlm, for machines with Debian's kernel")  # fmt: skip
     parser.add_argument("--config", type=Path, metavar="FILE",
                         help="with --machine: a configuration in place of Debian's")  # fmt: skip
+    parser.add_argument("--lsmod", type=Path, metavar="FILE",
+                        help="with --machine: only the drivers that lsmod has listed")  # fmt: skip
     parser.add_argument("--suite", default="trixie", help="the root's Debian (default trixie)")
     parser.add_argument("--include", default="", metavar="PACKAGE,…", help="packages to add")
     parser.add_argument("--recipe", type=Path, metavar="FOLDER",
@@ -74,13 +76,17 @@ def build_with_progress(what: str, options: BuildOptions) -> None:
         build(what, options, report)
 
 
+def _read_option(option: str, file: Path | None) -> str:
+    if file and not (file.is_file() and file.stat().st_size):
+        raise UsageError(f"{option} {file}: the file is missing or empty")
+    return read_text(file) if file else ""
+
+
 def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
     if args.what != "kernel" or args.machine == args.dkms:
         raise UsageError("say `ssi build kernel --machine` or `ssi build kernel --dkms`")
-    if args.config and not args.config.is_file():
-        raise UsageError(f"--config {args.config}: no such file")
-    config = args.config and read_text(args.config)
-    artifact = dkms_artifact() if args.dkms else machine_kernel_artifact(args.source, config)
+    choice = _read_option("--config", args.config), _read_option("--lsmod", args.lsmod)
+    artifact = dkms_artifact() if args.dkms else machine_kernel_artifact(args.source, *choice)
     if not args.status:
         with _building() as report:
             ensure(artifact, report, force=args.force)
@@ -109,7 +115,7 @@ def _show_status(statuses: list[BuildStatus]) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Build the images, or print their status."""
-    for_machines = args.machine or args.dkms or args.config
+    for_machines = args.machine or args.dkms or args.config or args.lsmod
     statuses = _build_for_machines(args) if for_machines else _build_images(args)
     if args.json:
         print_json([dataclasses.asdict(status) for status in statuses])

@@ -26,6 +26,8 @@ from ssi.host.paths import TOP
 REQUIRED = kconfig.FRAGMENTS / "machine/required.config"
 OBJECTS_AN_OPTION = 2.2
 """An estimate for the progress."""
+NODES_MODULES = "wireguard\nvxlan\nsoftdog\n"
+"""A machine needs these modules beside the options of a virtual node."""
 
 
 def _fetch_debians(version: str, work: Path, report: Report) -> str:
@@ -38,15 +40,23 @@ def _fetch_debians(version: str, work: Path, report: Report) -> str:
     return lzma.decompress(packed.read_bytes()).decode()
 
 
-def _configure(tree: Path, base: str) -> int:
-    """Configure the tree; return the number of enabled options."""
+def _configure(tree: Path, base: dict[str, str]) -> dict[str, str]:
+    """Configure the tree; return the resulting options."""
     required = kconfig.merge_fragments([REQUIRED])
     fragment = tree / "ssi.config"
-    fragment.write_text(kconfig.render_config(kconfig.parse_config(base) | required))
+    fragment.write_text(kconfig.render_config(base | required))
     run(make_command(tree, f"KCONFIG_ALLCONFIG={fragment}", "allnoconfig", arch="x86_64"))
     kconfig.check_survival(required, tree / ".config")
-    values = kconfig.parse_config((tree / ".config").read_text()).values()
-    return sum(value != "n" for value in values)
+    return kconfig.parse_config((tree / ".config").read_text())
+
+
+def _drop_modules(tree: Path, options: dict[str, str], lsmod: str) -> dict[str, str]:
+    """Return `options` without those modules that neither `lsmod` names nor a node needs."""
+    (tree / "lsmod").write_text(NODES_MODULES + lsmod)
+    run(make_command(tree, "LSMOD=lsmod", "localmodconfig", arch="x86_64"))
+    needed = kconfig.merge_fragments(kconfig.list_fragments())
+    kept = {name: value for name, value in options.items() if needed.get(name) == "y"}
+    return kconfig.parse_config((tree / ".config").read_text()) | kept
 
 
 def _compile(tree: Path, total: int, report: Report) -> None:
@@ -61,23 +71,27 @@ def _compile(tree: Path, total: int, report: Report) -> None:
     run(make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64"), hear)
 
 
-def machine_kernel_artifact(source: Path | None, config: str | None) -> Artifact:
+def machine_kernel_artifact(source: Path | None, config: str = "", lsmod: str = "") -> Artifact:
     """Return the image's package; the headers' package lies beside the image's.
 
-    `config` is a configuration that replaces Debian's.
+    `config` is a configuration that replaces Debian's; `lsmod` names the wanted modules.
     """
-    variant = "debian" if config is None else digest_text(config)[:8]
+    variant = digest_text(config + lsmod)[:8] if config or lsmod else "debian"
 
     def build(work: Path, report: Report) -> Path:
         require_tools(*TOOLS, "dpkg-buildpackage", "dh", "rsync", "depmod")
         tree = prepare_tree(work, source, report)
         version = read_kernel_version(tree)
         report.step("configure the kernel")
-        options = _configure(tree, config or _fetch_debians(version, work, report))
+        base = config or _fetch_debians(version, work, report)
+        options = _configure(tree, kconfig.parse_config(base))
+        if lsmod:
+            options = _configure(tree, _drop_modules(tree, options, lsmod))
+        enabled = sum(value != "n" for value in options.values())
         for old in work.glob("linux-*_amd64.*"):
             remove(old)
         report.step(f"compile Linux {version} for x86_64")
-        _compile(tree, int(options * OBJECTS_AN_OPTION), report)
+        _compile(tree, int(enabled * OBJECTS_AN_OPTION), report)
         artifact.path.parent.mkdir(parents=True, exist_ok=True)
         next(work.glob("linux-headers-*.deb")).rename(headers_of(artifact.path))
         return next(work.glob("linux-image-*.deb"))
