@@ -23,7 +23,7 @@ from ssi.common.errors import SsiError, TimedOut
 from ssi.common.machine import Charter, Machine, Outside
 from ssi.common.nodes import MAX_NODE
 from ssi.host.paths import CHARTER
-from ssi.machine import invitation, netboot, system, table
+from ssi.machine import invitation, netboot, san, system, table
 from ssi.machine.install import Installer, check_storage
 from ssi.machine.invitation import Invitation
 
@@ -71,7 +71,8 @@ def _invite(charter: Charter, node: int, minutes: float) -> None:
 def _boot(charter: Charter, node: int, args: argparse.Namespace) -> None:
     bmc = read_wishes(args).bmc
     check_storage(node, shared=bool(charter.disk), has_half=False, has_bmc=bool(bmc))
-    machine = Machine(charter, node, args.pxe, args.outside and Outside(args.outside), bmc)
+    outside, initiator = args.outside and Outside(args.outside), san.read_initiator(f":node{node}")
+    machine = Machine(charter, node, args.pxe, outside, bmc, initiator=initiator)
     netboot.add_files(machine, system.choose_kernel(args.kernel))
     table.replace_row(node, table.Row(node, charter.address_of(node), args.pxe))
     until_s = time.monotonic() + 60 * args.minutes

@@ -6,6 +6,7 @@ from __future__ import annotations
 import dataclasses
 import hmac
 import ipaddress
+from collections.abc import Mapping
 from pathlib import Path
 
 from ssi.common import wire
@@ -77,6 +78,8 @@ class Machine:
     outside: Outside | None = None
     bmc: Bmc | None = None
     half: str = ""
+    initiator: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
+    """The files with this machine's iSCSI name and login."""
 
 
 def derive_key(secret: bytes, purpose: str) -> str:

@@ -16,8 +16,8 @@ from ssi.common.machine import Bmc, Charter, Machine, SharedDisk, derive_key
 from ssi.common.nodes import MAX_NODE
 from ssi.host.build.options import Report
 from ssi.host.paths import CHARTER
-from ssi.machine import disks, grub, invitation, system
-from ssi.machine.root import make_root
+from ssi.machine import disks, grub, invitation, san, system
+from ssi.machine.root import check_room, make_root
 from ssi.machine.table import Row
 
 
@@ -69,7 +69,8 @@ class Installer:
 
     def _describe(self, charter: Charter, node: int) -> Machine:
         half = disks.make_half(self._wishes.mirror) if self._wishes.mirror else ""
-        return Machine(charter, node, self._mac, system.find_outside(), self._wishes.bmc, half)
+        outside, bmc = system.find_outside(), self._wishes.bmc
+        return Machine(charter, node, self._mac, outside, bmc, half, san.read_initiator())
 
     def _add_entry(self, machine: Machine) -> None:
         self._report.step(f"add the boot entry for Linux {self._kernel}")
@@ -82,6 +83,9 @@ class Installer:
         self._check(1, shared=bool(disk))
         if disk:
             disks.check_disk(disk, erase=self._wishes.erase)
+            san.check_boot(disk)
+        for target in filter(None, (disk, self._wishes.mirror)):
+            check_room(target)
         self._report.step("make the partitions and the keys")
         shared = disks.make_shared(disk, watchdog_s) if disk else None
         charter = make_charter(network, token_ms, shared, mtu)
@@ -99,6 +103,9 @@ class Installer:
 
         def apply(charter: Charter) -> Row:
             self._check(node, shared=bool(charter.disk))
+            # A machine that booted before `ssi create` may not know the disk's partitions yet.
+            if charter.disk and (root := Path(charter.disk.root)).exists():
+                san.check_boot(root)
             return Row(node, charter.address_of(node), self._mac, self._device)
 
         self._report.step("fetch the cluster's keys")

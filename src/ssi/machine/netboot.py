@@ -15,7 +15,14 @@ from ssi.node.machine.network import find_interface
 
 FOLDER = Path("/var/lib/ssi/netboot")
 LOADERS = ("/usr/lib/ipxe/undionly.kpxe", "/usr/lib/ipxe/snponly.efi")
-SCRIPT = "#!ipxe\nkernel vmlinuz {words}\ninitrd initrd.img\ninitrd ramdisk\nboot\n"
+SCRIPT = """\
+#!ipxe
+kernel vmlinuz initrd=initrd.img initrd=ramdisk {words}
+initrd initrd.img
+initrd ramdisk
+boot
+"""
+"""Under UEFI, a card's older iPXE passes on only those archives that `initrd=` names."""
 
 
 def add_files(machine: Machine, kernel: str) -> None:

@@ -20,6 +20,7 @@ from ssi.common.machine import FILE, Machine
 from ssi.host.build import cpio
 from ssi.host.build.ramdisk import find_program, list_libraries, real_place
 from ssi.host.paths import IMAGE, SHIPPED
+from ssi.machine import san
 
 BASE = SHIPPED / "ramdisk.zst"
 PROGRAMS = ("bridge", "curl", "ip", "ipmitool", "nft", "sbd", "wg")
@@ -50,7 +51,7 @@ def _list_modules(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
     names = MODULES if machine.charter.disk else (*MODULES, *MIRROR_MODULES)
     files = {f"{n:03}-{path.stem}.ko": path for n, path in enumerate(_find_modules(kernel, *names))}
     if softdog := _find_modules(kernel, "softdog"):
-        files["softdog.last"] = softdog[-1]
+        files["last/softdog.ko"] = softdog[-1]
     for name, path in files.items():
         yield cpio.make_file(f"/usr/lib/modules/ssi/{name}", partial(_read_module, path))
 
@@ -58,7 +59,8 @@ def _list_modules(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
 def _list_entries(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
     """Yield the node's files; of two entries for a path the later wins."""
     programs = [find_program(name) for name in PROGRAMS]
-    for path in list_libraries(programs):
+    daemons = san.list_programs()
+    for path in *daemons, *list_libraries([*programs, *daemons]):
         yield cpio.make_file(real_place(str(path)), path.read_bytes, executable=True)
     with zstandard.open(BASE) as base:
         for entry in cpio.read_archive(base.read()):
@@ -80,6 +82,7 @@ def write_ramdisk(machine: Machine, kernel: str, target: Path) -> None:
             dataclasses.replace(one, path=f"/ssi{one.path}")
             for one in _list_entries(machine, kernel)
         ),
+        *san.list_settings(machine.initiator),
         cpio.make_file("/scripts/ssi", (IMAGE / "machine/ssi").read_bytes),
         # Only the leader may start the mirror.
         cpio.make_file("/etc/mdadm/mdadm.conf", lambda: b"AUTO -all\n"),

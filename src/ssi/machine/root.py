@@ -31,8 +31,22 @@ OF_ONE_MACHINE = (
 """Services that would disturb the ramdisk's devices and daemons."""
 
 
+def _list_parts() -> list[str]:
+    return [f"./{part}" for part in PARTS if os.path.ismount(f"/{part}")]
+
+
+def check_room(disk: Path) -> None:
+    """Raise SsiError if this system does not fit on `disk`."""
+    argv = ["du", "-sxmc", ".", *_list_parts()]  # du fails when a file vanishes, and still counts
+    said = subprocess.run(argv, cwd="/", capture_output=True, text=True, check=False).stdout
+    needed_mib = int(said.split()[-2]) + 2 * JOURNAL_MIB
+    size_mib = int(call("blockdev", "--getsize64", str(disk))) >> 20
+    if needed_mib > size_mib:
+        raise SsiError(f"{disk} has {size_mib} MiB, and a copy of this system needs {needed_mib}")
+
+
 def _copy_system(root: Path, report: Report) -> None:
-    parts = [f"./{part}" for part in PARTS if os.path.ismount(f"/{part}")]
+    parts = _list_parts()
     for folder in call("findmnt", "--real", "-lno", "TARGET").splitlines():
         if folder not in {"/", str(root)} and f".{folder}" not in parts:
             report.note(f"{folder} is another file system, and is not copied")
