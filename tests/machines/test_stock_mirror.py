@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 
 import pexpect
 import pytest
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory):
-    with rack(tmp_path_factory.mktemp("rack"), *make_disk(stock=True), shared=False) as three:
+    with rack(tmp_path_factory.mktemp("rack"), *make_disk("stock"), shared=False) as three:
         make_mirror(*three[:2], PATIENT)
         yield three
 
@@ -28,6 +29,36 @@ def test_missing_features_are_named_and_refused(machines):
     assert [one["feature"] for one in features if one["present"] == "yes"] == ["gfs2", "dlm"]
     assert "lacks the feature fifos" in alpha.run("ssi logs 2")
     assert "not implemented" in alpha.try_run("ipcmk -Q").err
+    assert "reverting to polling" in alpha.try_run("timeout 5 tail -f /proc/1/root/init").err
+
+
+def test_a_fifo_belongs_to_one_node_at_a_time(machines):
+    alpha, beta, _ = machines
+    alpha.run("mkfifo f")
+    assert "Object is remote" in alpha.try_run("exec 3<>f; onnode 2 sh -c 'echo lost >f' 3<&-").err
+    assert "lacks the feature fifos" in alpha.try_run("exec 3<>f; migrate 2 $$").err
+    for machine in beta, alpha:
+        assert machine.run("echo here >f & cat f") == "here\n"
+    beta.run("rm f")
+
+
+SEMAPHORE = """
+import ctypes, os, subprocess, sys
+libc = ctypes.CDLL(None)
+libc.sem_open.restype = ctypes.c_void_p
+semaphore = ctypes.c_void_p(libc.sem_open(b"/turn", os.O_CREAT, 0o600, 0))
+sys.exit(getattr(libc, sys.argv[1])(semaphore))
+"""
+
+
+def test_a_semaphore_wakes_a_process_of_another_node(machines):
+    alpha, beta, _ = machines
+    call = shlex.join(["python3", "-c", SEMAPHORE])
+    with alpha.start(f"echo $$; exec timeout --foreground 60 {call} sem_wait") as waiter:
+        wchan = f"cat /proc/$(pgrep -P {int(waiter.stdout.readline())})/wchan"
+        wait_until(lambda: "futex" in alpha.try_run(wchan).out, "the process sleeps")
+        beta.run(f"{call} sem_post")
+        assert waiter.wait() == 0
 
 
 def test_processes_are_seen_moved_and_killed(machines):
@@ -71,3 +102,16 @@ def test_the_older_half_waits_for_the_half_that_went_on(machines):
     wait_whole(alpha)
     beta.pull_plug()
     assert alpha.run("cat journal") == records
+
+
+def test_one_half_starts_alone_when_the_administrator_says_so(machines):
+    alpha, beta, _ = machines
+    boot(beta)
+    wait_whole(alpha)
+    alpha.run("echo kept >both; sync")
+    beta.run("""mount /dev/vda1 /mnt && sed -i '/linux/s/$/ ssi.alone=yes/' /mnt/boot/grub/ssi/*.cfg
+        umount /mnt""")
+    alpha.pull_plug()
+    beta.pull_plug()
+    boot(beta)
+    assert beta.run("cat both; cluster") == "kept\n2\n"

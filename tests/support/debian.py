@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from ssi.host.build import kconfig
-from ssi.host.build.apt import find_mirror, read_acquire_options
+from ssi.host.build.apt import find_mirror, read_acquire_options, unpack_deb
 from ssi.host.build.artifacts import build
 from ssi.host.build.digest import digest_files, list_files
 from ssi.host.build.dkms import dkms_artifact
@@ -24,6 +24,7 @@ BASE = (
     "systemd-sysv", "udev", "ifupdown", "dhcpcd-base", "linux-image-amd64", "zstd", "grub-pc-bin",
     "openssh-server", "login", "python3-zstandard",
 )  # fmt: skip
+SAN = "open-iscsi multipath-tools-boot grub-efi-amd64-bin"
 WORDS = "console=ttyS0 quiet mitigations=off no_timer_check net.ifnames=0 ssi_shell=ttyS1"
 MENU = """\
 set timeout=0
@@ -83,6 +84,11 @@ def small_kernel_artifact():
     return machine_kernel_artifact(None, "".join(one.read_text() for one in fragments))
 
 
+def debians_kernel_artifact():
+    """Debian's configuration, without the modules of other hardware."""
+    return machine_kernel_artifact(None, lsmod=Path(__file__).with_name("qemu.lsmod").read_text())
+
+
 def modules_artifact():
     """DKMS compiles in a copy of the system, so the machines need not copy a compiler."""
     base, package = base_artifact(), dkms_artifact()
@@ -96,6 +102,13 @@ def modules_artifact():
         return work / "modules.tar"
 
     return Artifact("modules", "machine/test/modules.tar", {}, make, (base, package))
+
+
+def unpack_tgt(folder):
+    """Return the folder of tgt's programs. An installed tgt would listen on all addresses."""
+    run("apt-get", "download", "-o", "APT::Sandbox::User=root", "tgt", cwd=folder)
+    unpack_deb(next(folder.glob("tgt_*.deb")), folder / "tgt")
+    return folder / "tgt/usr/sbin"
 
 
 def write_disk(tree, kernel, disk):
@@ -112,21 +125,35 @@ def write_disk(tree, kernel, disk):
         file.write(
             (tree / "boot/grub/i386-pc/boot.img").read_bytes()[:440].ljust(512, b"\0") + core
         )
-        file.truncate(2049 << 20)
-    run("sfdisk", "-q", disk, input=b"2048,,L,*")
+        file.truncate(2053 << 20)
+    run("sfdisk", "-q", disk, input=b"2048,2G,L,*\n,,U")
+    if (modules := tree / "usr/lib/grub/x86_64-efi").exists():
+        shutil.copytree(modules, tree / "boot/grub/x86_64-efi")
+        (tree / "efi/boot").mkdir(parents=True)
+        options = "-o efi/boot/bootx64.efi -O x86_64-efi -p '(,msdos1)/boot/grub'"
+        inside(tree, f"grub-mkimage {options} part_msdos ext2")
+        run("mformat", "-i", f"{disk}@@2049M", "-T", "8192", "::")
+        run("mcopy", "-si", f"{disk}@@2049M", tree / "efi", "::")
     run("mkfs.ext4", "-qFL", "debian", "-E", f"offset={1 << 20},nodiscard", "-d", tree, disk, "2G")
 
 
-def make_disk(*, stock=False):
-    """Return the disk and root's ssh key; the node's kernel is ours, or Debian's with DKMS."""
+KERNELS = {"ssi": small_kernel_artifact, "stock": modules_artifact, "san": debians_kernel_artifact}
+
+
+def make_disk(kind="ssi"):
+    """Return the disk and root's ssh key; the `kind` chooses the node's kernel."""
     build("all", BuildOptions(), Report())
-    base, kernel = base_artifact(), modules_artifact() if stock else small_kernel_artifact()
+    base, kernel = base_artifact(), KERNELS[kind]()
+    stock = kernel.path.suffix == ".tar"
     key = base.path.with_name("key")
 
     def make(work, _):
         tree = unpack(base.path, work / "tree")
         [version] = (path.name for path in tree.glob("usr/lib/modules/*"))
         run("env", f"PYTHONPATH={TOP}/src", sys.executable, "-P", TOP / "tools/package.py", work)
+        if kind == "san":
+            inside(tree, f"apt-get update; DEBIAN_FRONTEND=noninteractive apt-get install -y {SAN}")
+            inside(tree, "apt-get distclean")
         install(tree, *work.glob("ssi_*.deb"), *[kernel.path] * (not stock))
         if stock:
             run("tar", "-xf", kernel.path, "-C", tree)
@@ -141,5 +168,5 @@ def make_disk(*, stock=False):
 
     sources = [path for top in ("src", "native", "image") for path in list_files(TOP / top)]
     inputs = digest_files([*sources, Path(__file__)], TOP)
-    name = f"machine/test/{'stock' if stock else 'ssi'}.img"
+    name = f"machine/test/{kind}.img"
     return ensure(Artifact("disk", name, inputs, make, (base, kernel), final=True), Report()), key

@@ -23,6 +23,7 @@ BOOT_S = 400
 INSTALL_S = 900
 PATIENT = "--token 8000 --watchdog 15"
 """Emulated machines share few processors."""
+BMCS = {"ipmi": (socket.SOCK_DGRAM, "/3"), "redfish": (socket.SOCK_STREAM, "/redfish/v1/Systems/1")}
 
 
 def find_port(kind):
@@ -69,25 +70,21 @@ class Hub(threading.Thread):
 class Machine:
     """eth0 is the users' side, eth1 the interconnect; vdb is for the cluster's root."""
 
-    def __init__(self, folder, number, hub, key, disks):
+    def __init__(self, folder, number, hub, key, disks, bmc):
         self.number = number
         self.hub = hub
         self.disks = disks
+        self.hardware = ["-device", "i6300esb"]
+        self.outside = "user,id=outside,ipv6=off"
         self.console = folder / f"{number}.console"
         self.config = folder / f"{number}.ssh"
         self._stem = folder / str(number)
         self._qemu = None
-        self._ssh_port, bmc_port = find_port(socket.SOCK_STREAM), find_port(socket.SOCK_DGRAM)
-        self.bmc_url = f"ipmi://admin@10.0.2.2:{bmc_port}/3"
-        self.bmc = subprocess.Popen(
-            [
-                sys.executable,
-                "-Wignore",
-                TOP / "tests/programs/bmc.py",
-                str(bmc_port),
-                f"{self._stem}.monitor",
-            ]
-        )
+        transport, path = BMCS[bmc]
+        self._ssh_port, bmc_port = find_port(socket.SOCK_STREAM), find_port(transport)
+        self.bmc_url = f"{bmc}://admin@10.0.2.2:{bmc_port}{path}"
+        program = [sys.executable, "-P", "-Wignore", TOP / "tests/programs/bmc.py"]
+        self.bmc = subprocess.Popen([*program, bmc, str(bmc_port), f"{self._stem}.monitor"])
         self.config.write_text(
             f"HostName 127.0.0.1\nPort {self._ssh_port}\nUser root\nIdentityFile {key}\n"
             "StrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel error\n"
@@ -106,11 +103,11 @@ class Machine:
             "-cpu", "qemu64", "-m", "1024", "-serial", f"file:{self.console}",
             "-serial", f"unix:{self._stem}.shell,server=on,wait=off",
             "-monitor", f"unix:{self._stem}.monitor,server=on,wait=off",
-            "-netdev", f"user,id=outside,ipv6=off,hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22",
+            "-netdev", f"{self.outside},hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22",
             "-netdev", f"dgram,id=inside,local.type=fd,local.str={wire}",
             "-device", f"virtio-net-pci,netdev=outside,mac={mac.format(0)},romfile=",
-            "-device", f"virtio-net-pci,netdev=inside,mac={mac.format(1)}",
-            "-device", "i6300esb", "-device", "virtio-rng-pci", *options,
+            "-device", f"virtio-net-pci,netdev=inside,id=card,mac={mac.format(1)}",
+            "-device", "virtio-rng-pci", *self.hardware, *options,
         ]  # fmt: skip
         for disk in self.disks:
             argv += ["-drive", f"file={disk},format=raw,if=virtio,file.locking=off"]
@@ -168,7 +165,7 @@ class Machine:
 
 
 @contextlib.contextmanager
-def rack(folder, debian, key, *, shared=True):
+def rack(folder, debian, key, *, shared=True, bmc="ipmi", root_mib=850):
     """Yield two machines with Debian, and one without a system."""
     with contextlib.ExitStack() as stack:
         hub, machines = stack.enter_context(contextlib.closing(Hub())), []
@@ -178,10 +175,10 @@ def rack(folder, debian, key, *, shared=True):
                 copy_disk(debian, disks[0])
             else:
                 del disks[0]
-            make_blank(disks[-1], 850 << 20)
+            make_blank(disks[-1], root_mib << 20)
             for disk in disks:
                 stack.callback(disk.unlink, missing_ok=True)
-            machine = Machine(folder, number, hub, key, disks)
+            machine = Machine(folder, number, hub, key, disks, bmc)
             machines.append(stack.enter_context(contextlib.closing(machine)))
         yield machines
 

@@ -30,11 +30,8 @@ def test_the_agent_waits_until_the_power_is_off(tmp_path):
     (tmp_path / "conf").write_text(
         f"SUSHY_EMULATOR_STATE_DIR={str(tmp_path)!r}\nSUSHY_EMULATOR_FAKE_SYSTEMS={systems}\n"
     )
-    for command in (
-        f"{sys.executable} -m pip -q install --target . sushy-tools",
-        "openssl req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=bmc",
-    ):
-        subprocess.run(command.split(), cwd=tmp_path, check=True)
+    request = "openssl req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=bmc"
+    subprocess.run(request.split(), cwd=tmp_path, check=True)
     words = f"--fake --config {tmp_path}/conf -i 127.0.0.1 -p {port} --ssl-certificate cert"
     argv = [sys.executable, "-m", "sushy_tools.emulator.main", *words.split(), "--ssl-key", "key"]
     bmc = parse_bmc(f"redfish://admin@127.0.0.1:{port}/redfish/v1/Systems/{UUID}")
