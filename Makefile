@@ -14,8 +14,8 @@ STAMP := $(VENV)/.stamp-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.ve
 PACKAGES := src/ssi/host/packages.txt
 XTERM := src/ssi/web/static/xterm
 PYTEST := $(VENV)/bin/python -P -m pytest
-# Clusters wait more than they compute: three at once keep two processors busy.
-WORKERS ?= 3
+# Clusters wait more than they compute: four at once keep two processors busy.
+WORKERS ?= 4
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
 # -P keeps the folder one happens to be in off the module path.
@@ -84,7 +84,7 @@ check-slow: setup
 test: ALSO = test
 test: setup
 	bin/ssi doctor || true
-	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
+	$(PYTEST) -n 3 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
 	bin/ssi build all
 	$(VENV)/bin/python -P tools/test_clusters.py $(WORKERS)
 

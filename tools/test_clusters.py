@@ -39,7 +39,8 @@ def choose_again(tests: list[str]) -> list[str]:
 def main(workers: str) -> int:
     """Run the cluster tests; return the overall exit status."""
     FAILED.unlink(missing_ok=True)
-    status = run("tests", "-n", workers, "--dist", "loadfile", "--durations=15")
+    in_order = ("--dist", "loadfile", "--no-loadscope-reorder")
+    status = run("tests/cluster", "-n", workers, *in_order, "--durations=15")
     if status != TESTS_FAILED or len(first := failed()) > MOST:
         return status
     print(f"\n{len(first)} failed; once more, one after the other:", flush=True)

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import shutil
 import subprocess
@@ -16,6 +17,7 @@ from ssi.host.build.artifacts import find_artifacts
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Images, Ssi, copy_images, started
 from support.person import Person, normal_user
+from support.reused import ROOMY, Reused
 
 LOOK_S = 20
 BLOCKED = "dmesg -c >/dev/null; echo w >/proc/sysrq-trigger; dmesg"
@@ -24,10 +26,15 @@ DOUBTED = pytest.StashKey[bool]()
 """Whether a test has failed since the clusters that run were last looked at."""
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
+    """Run large files first; the reused cluster comes last, and so never idles."""
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker("cluster")
+    yield
+    sizes = collections.Counter(item.path for item in items)
+    items.sort(key=lambda item: (bool(item.get_closest_marker("reuses")), -sizes[item.path]))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -116,11 +123,22 @@ def calm(ssi: Ssi) -> Iterator[None]:
     assert not logged, "\n".join(logged)
 
 
+@pytest.fixture(scope="session")
+def reused(ssi: Ssi) -> Iterator[Reused]:
+    """A worker's cluster for all files that have the mark `reuses`."""
+    with contextlib.closing(Reused(ssi)) as reused:
+        yield reused
+
+
 @pytest.fixture(scope="module")
-def shared(ssi: Ssi) -> Iterator[Cluster]:
-    """A cluster of nodes 1 to 3, booted once for a file: an idle cluster costs more than a boot."""
-    with started(ssi, 3) as cluster:
-        yield cluster
+def shared(ssi: Ssi, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """A cluster of nodes 1 to 3 for a file. Without workers, each file gets a new cluster."""
+    reuses = request.node.get_closest_marker("reuses")
+    if reuses and hasattr(request.config, "workerinput"):
+        yield request.getfixturevalue("reused").take(request.session.testsfailed)
+    else:
+        with started(ssi, 3, *ROOMY if reuses else ()) as cluster:
+            yield cluster
 
 
 @pytest.fixture

@@ -9,6 +9,8 @@ import pytest
 
 from support.clusters import Cluster, wait_until
 
+pytestmark = pytest.mark.reuses
+
 # Prints each transition that the pollable descriptor reports.
 WATCH = """\
 import select, ssi.api

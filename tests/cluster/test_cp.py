@@ -12,6 +12,8 @@ import pytest
 
 from support.clusters import Cluster, Result, wait_until
 
+pytestmark = pytest.mark.reuses
+
 ODD = "a b\n'$(id)\"*"
 
 

@@ -16,6 +16,8 @@ import pytest
 
 from support.clusters import Cluster, wait_until
 
+pytestmark = pytest.mark.reuses
+
 LOST, TIMED_OUT = 69, 124
 
 

@@ -10,6 +10,8 @@ import pytest
 from support.clusters import Cluster, wait_until
 from support.terminal import Terminal, typing
 
+pytestmark = pytest.mark.reuses
+
 LOST = 69
 
 

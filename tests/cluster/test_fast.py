@@ -10,6 +10,8 @@ import pytest
 
 from support.clusters import Cluster, stop_daemon, wait_until
 
+pytestmark = pytest.mark.reuses
+
 
 def burn(cluster: Cluster, node: int) -> str:
     """Keep `node` busy with two processes; return their PIDs."""

@@ -13,26 +13,21 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.clusters import Cluster, kill_daemon, wait_until
 from support.fifos import Actor, Refused, acting, connect
+
+pytestmark = pytest.mark.reuses
 
 _numbers = itertools.count(1)
 SEED = 6
 
 
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def trio(own: Cluster) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up."""
-    own.restore(1, 2, 3)
-    yield own
-    own.restore(1, 2, 3)
+    shared.restore(1, 2, 3)
+    yield shared
+    shared.restore(1, 2, 3)
 
 
 @pytest.fixture

@@ -11,6 +11,8 @@ import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
 
+pytestmark = pytest.mark.reuses
+
 # The target: prints its PID and its other thread's, then each signal that comes, with its value.
 TARGET = """\
 import os, signal, sys, threading

@@ -10,6 +10,8 @@ import pytest
 
 from support.clusters import Cluster, Result, kill_daemon, wait_until
 
+pytestmark = pytest.mark.reuses
+
 SLEEP = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
 ALICE, BOB = 1001, 1002
 

@@ -8,27 +8,22 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.clusters import Cluster, kill_daemon, wait_until
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
+
+pytestmark = pytest.mark.reuses
 
 _keys = itertools.count(0x6610)
 GETVAL, GETNCNT = 12, 14
 
 
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def trio(own: Cluster) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up."""
-    own.restore(1, 2, 3)
-    yield own
-    own.restore(1, 2, 3)
+    shared.restore(1, 2, 3)
+    yield shared
+    shared.restore(1, 2, 3)
 
 
 @pytest.fixture

@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from support.clusters import Cluster, wait_until
+
+pytestmark = pytest.mark.reuses
 
 KINDS = ("flock", "posix", "ofd")
 FILE = "/root/locked"
@@ -68,13 +68,6 @@ while not os.path.exists(path + ".over"):
 print(count, *sorted(set(got)))
 """
 )
-
-
-@pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
 
 
 class Holder:

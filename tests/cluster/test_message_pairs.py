@@ -4,13 +4,14 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
 
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, kill_daemon, set_fault, started, wait_until
+from support.clusters import Cluster, kill_daemon, set_fault, wait_until
 from support.pairs import HEAD, SAID, Pair
+
+pytestmark = pytest.mark.reuses
 
 PROGRAM = TOP / "tests/programs/messages.py"
 OVER = "/root/messages.over"
@@ -175,11 +176,10 @@ else:
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        cluster.run(1, "sh", "-c", "cat >/root/messages.py", given=PROGRAM.read_bytes())
-        yield cluster
+def trio(shared: Cluster) -> Cluster:
+    """Three nodes with the program."""
+    shared.run(1, "sh", "-c", "cat >/root/messages.py", given=PROGRAM.read_bytes())
+    return shared
 
 
 @pytest.mark.parametrize("kind", KINDS)

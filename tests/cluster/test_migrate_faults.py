@@ -8,14 +8,16 @@ import dataclasses
 import json
 import logging
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import FIND_DAEMON, Cluster, Ssi, started, wait_until
+from support.clusters import FIND_DAEMON, Cluster, wait_until
 from support.deaths import crash_at, die_at
 from support.marks import slowly
+
+pytestmark = pytest.mark.reuses
 
 logger = logging.getLogger(__name__)
 
@@ -101,11 +103,10 @@ def list_cases(kind: str) -> list[Case]:
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        cluster.run(1, "sh", "-c", "cat >/root/moves.py", given=PROGRAM.read_bytes())
-        yield cluster
+def trio(shared: Cluster) -> Cluster:
+    """Three nodes with the program."""
+    shared.run(1, "sh", "-c", "cat >/root/moves.py", given=PROGRAM.read_bytes())
+    return shared
 
 
 def start_moves(cluster: Cluster, *words: str, orders: Sequence[str] = ()) -> None:
@@ -129,8 +130,7 @@ def has_ended(said: Sequence[str]) -> bool:
 
 def list_left(cluster: Cluster) -> list[str]:
     """Return the leftovers of moves on all nodes."""
-    words = ("exec", "-c", str(cluster.number), "--ramdisk")
-    said = [cluster.ssi.try_(*words, str(node), "--", "sh", "-c", LEFT) for node in NODES]
+    said = [cluster.try_run(node, "sh", "-c", LEFT, ramdisk=True) for node in NODES]
     return [line for one in said for line in (one.out + one.err).splitlines()]
 
 

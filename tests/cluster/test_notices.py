@@ -12,7 +12,7 @@ from ssi.host.paths import TOP
 from support.clusters import Cluster, kill_daemon, stop_daemon, wait_until
 from support.packages import install_packages
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.reuses, pytest.mark.timeout(240)]
 
 PROGRAM = (TOP / "tests/programs/watcher.py").read_text()
 FOLDER = "/root/notices"

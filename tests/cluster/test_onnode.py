@@ -31,9 +31,7 @@ def bash(cluster: Cluster, node: int, script: str, *, given: bytes | None = None
 
 def list_left(cluster: Cluster, node: int) -> str:
     """Return which ghosts and bodies the daemon of `node` knows."""
-    number = str(cluster.number)
-    words = ("exec", "-c", number, "--ramdisk", str(node), "--", "ls")
-    return cluster.ssi(*words, "/run/ssi/ghosts", "/run/ssi/bodies")
+    return cluster.try_run(node, "ls", "/run/ssi/ghosts", "/run/ssi/bodies", ramdisk=True).out
 
 
 NOTHING_LEFT = "/run/ssi/bodies:\n\n/run/ssi/ghosts:\n"

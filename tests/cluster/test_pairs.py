@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, kill_daemon, set_fault, started, wait_until
+from support.clusters import Cluster, kill_daemon, set_fault, wait_until
 from support.pairs import HEAD, SAID, Pair
+
+pytestmark = pytest.mark.reuses
 
 PROGRAM = TOP / "tests/programs/pairs.py"
 
@@ -174,11 +174,10 @@ else:
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        cluster.run(1, "sh", "-c", "cat >/root/pairs.py", given=PROGRAM.read_bytes())
-        yield cluster
+def trio(shared: Cluster) -> Cluster:
+    """Three nodes with the program."""
+    shared.run(1, "sh", "-c", "cat >/root/pairs.py", given=PROGRAM.read_bytes())
+    return shared
 
 
 def test_it_is_a_socket_everywhere(trio: Cluster) -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator
 
 import pytest
 
 from support import ipc, queues
-from support.clusters import Cluster, Ssi, started, wait_until
+from support.clusters import Cluster, wait_until
 from support.fifos import Doing, Refused, acting
+
+pytestmark = pytest.mark.reuses
 
 FIND_PORTER = """\
 for process in /proc/[0-9]*; do
@@ -22,13 +23,6 @@ for process in /proc/[0-9]*; do
 done 2>/dev/null
 """
 """Not what it has forked."""
-
-
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
 
 
 def find_porter(cluster: Cluster, node: int) -> str:
@@ -57,55 +51,55 @@ def outcome(doing: Doing) -> object:
         return str(error)
 
 
-def test_a_fifo(own: Cluster) -> None:
+def test_a_fifo(shared: Cluster) -> None:
     path = "/root/dying"
-    own.run(1, "mkfifo", path)
-    with acting(own, 1, 2) as [reader, home]:
+    shared.run(1, "mkfifo", path)
+    with acting(shared, 1, 2) as [reader, home]:
         writing = home.do("open", path, os.O_RDWR)
         reading = reader.do("open", path, os.O_RDONLY)
         waiting = reader.begin("read", reading, 10)
         waiting.wait_blocked()
-        kill_porter(own, 2)
+        kill_porter(shared, 2)
         assert outcome(waiting) == "EIO"
         reading = reader.do("open", path, os.O_RDONLY)
         home.do("write", writing, "word")
         assert reader.do("read", reading, 10) == "word"
 
 
-def test_a_device(own: Cluster) -> None:
-    with acting(own, 1, 2) as [actor, home]:
+def test_a_device(shared: Cluster) -> None:
+    with acting(shared, 1, 2) as [actor, home]:
         master, _, name = home.do("openpty")
         path = f"/devfs/node2/pts/{name.rpartition('/')[2]}"
         terminal = actor.do("open", path, os.O_RDWR | os.O_NOCTTY)
         waiting = actor.begin("read", terminal, 10)
         waiting.wait_blocked()
-        kill_porter(own, 2)
+        kill_porter(shared, 2)
         assert outcome(waiting) == "EIO"
         terminal = actor.do("open", path, os.O_RDWR | os.O_NOCTTY)
         home.do("write", master, "word\n")
         assert actor.do("read", terminal, 10) == "word\n"
 
 
-def test_a_system_v_queue(own: Cluster) -> None:
-    with ipc.using(own, 1, 2) as [actor, home]:
+def test_a_system_v_queue(shared: Cluster) -> None:
+    with ipc.using(shared, 1, 2) as [actor, home]:
         queue = home.do("msgget", 0x5515)
         assert actor.do("msgget", 0x5515, 0) == queue
         waiting = actor.begin("msgrcv", queue)
         waiting.wait_blocked()
-        kill_porter(own, 2)
+        kill_porter(shared, 2)
         # The call is repeated, and waits on.
         home.do("msgsnd", queue, 1, "word")
         assert waiting.result() == [1, "word"]
         home.do("rmid", ipc.QUEUE, queue)
 
 
-def test_a_posix_queue(own: Cluster) -> None:
-    with queues.using(own, 1, 2) as [actor, home]:
+def test_a_posix_queue(shared: Cluster) -> None:
+    with queues.using(shared, 1, 2) as [actor, home]:
         queue = home.do("open", "/dying", queues.CREAT | queues.RDWR)
         ours = actor.do("open", "/dying")
         waiting = actor.begin("receive", ours)
         waiting.wait_blocked()
-        kill_porter(own, 2)
+        kill_porter(shared, 2)
         assert outcome(waiting) == "EIO"
         ours = actor.do("open", "/dying")
         home.do("send", queue, "word")
@@ -114,9 +108,9 @@ def test_a_posix_queue(own: Cluster) -> None:
 
 
 @pytest.mark.parametrize("node", [1, 2])
-def test_a_socket(own: Cluster, node: int) -> None:
+def test_a_socket(shared: Cluster, node: int) -> None:
     path = f"/root/dying-socket{node}"
-    with acting(own, 1, 2) as [client, server]:
+    with acting(shared, 1, 2) as [client, server]:
         listening = server.do("bind", path)
         for word in ("first", "second"):
             there = client.do("connect", path)
@@ -125,7 +119,7 @@ def test_a_socket(own: Cluster, node: int) -> None:
             assert client.do("read", there, 10) == word
             waiting = client.begin("read", there, 10)
             waiting.wait_blocked()
-            kill_porter(own, node)
+            kill_porter(shared, node)
             assert outcome(waiting) in {"", "ECONNRESET"}
             assert outcome(server.begin("read", here, 10)) in {"", "ECONNRESET"}
 
@@ -154,12 +148,12 @@ else:
 
 
 @pytest.mark.parametrize(("node", "ends"), [(1, {"<word>"}), (2, {"<>", f"<{errno.EIO}>"})])
-def test_one_end_of_a_pair_has_moved(own: Cluster, node: int, ends: set[str]) -> None:
-    with own.start_python(1, READS) as process:
+def test_one_end_of_a_pair_has_moved(shared: Cluster, node: int, ends: set[str]) -> None:
+    with shared.start_python(1, READS) as process:
         assert process.stdout
         writer, reader = process.stdout.readline().decode().split()
-        own.run(1, "migrate", "2", reader)
-        kill_porter(own, node)
-        own.run(3, "kill", "-USR1", writer)
+        shared.run(1, "migrate", "2", reader)
+        kill_porter(shared, node)
+        shared.run(3, "kill", "-USR1", writer)
         out, _ = process.communicate(timeout=60)
     assert out.decode().strip() in ends

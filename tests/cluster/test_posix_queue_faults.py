@@ -8,22 +8,22 @@ import select
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from support.clusters import (
     Cluster,
-    Ssi,
     answers,
     kill_daemon,
-    started,
     stop_daemon,
     wait_until,
 )
 from support.fifos import Doing, Refused
 from support.queues import CREAT, EXCL, RDWR, using
+
+pytestmark = pytest.mark.reuses
 
 _names = (f"/faulty{n}" for n in itertools.count())
 MAKE = CREAT | RDWR
@@ -31,17 +31,10 @@ FROM_QUEUE = -3
 NOBODY = 65534
 
 
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
-
-
 @pytest.fixture(autouse=True)
-def whole(own: Cluster) -> None:
+def whole(shared: Cluster) -> None:
     """All nodes are up, whatever the test before has done."""
-    own.restore(1, 2, 3)
+    shared.restore(1, 2, 3)
 
 
 @pytest.fixture
@@ -58,15 +51,15 @@ def refused(action: Callable[[], object]) -> str:
 
 
 @pytest.mark.slow
-def test_daemons_are_killed_in_every_phase(own: Cluster, name: str) -> None:
+def test_daemons_are_killed_in_every_phase(shared: Cluster, name: str) -> None:
     """The queue is on node 1; each call of node 2 waits for the next daemons, and is done once."""
     victims = itertools.cycle([(1,), (2,), (1, 2)])
 
     def kill() -> None:
         for node in next(victims):
-            kill_daemon(own, node)
+            kill_daemon(shared, node)
 
-    with using(own, 1, 2, via=3) as [home, other]:
+    with using(shared, 1, 2, via=3) as [home, other]:
         making = home.begin("open", name, MAKE)
         kill()
         queue = making.result()
@@ -97,15 +90,15 @@ def test_daemons_are_killed_in_every_phase(own: Cluster, name: str) -> None:
 
 
 @pytest.mark.slow
-def test_daemons_are_killed_while_it_flows(own: Cluster, name: str) -> None:
+def test_daemons_are_killed_while_it_flows(shared: Cluster, name: str) -> None:
     """Each call is done once, whenever the daemons are killed."""
     victims = itertools.cycle([(1,), (2,), (1, 2)])
 
     def kill() -> None:
         for node in next(victims):
-            kill_daemon(own, node)
+            kill_daemon(shared, node)
 
-    with using(own, 1, 2, via=3) as [home, other]:
+    with using(shared, 1, 2, via=3) as [home, other]:
         queue = home.do("open", name, MAKE)
         ours = other.do("open", name)
         there, back = other.begin("flow", ours, 60), home.begin("take", queue, 60)
@@ -129,10 +122,10 @@ def test_daemons_are_killed_while_it_flows(own: Cluster, name: str) -> None:
         assert refused(lambda: home.do("open", name)) == "ENOENT"
 
 
-def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
+def test_a_queue_outlives_its_node(shared: Cluster, name: str) -> None:
     """The queue outlives its heir, too, with every change that the two nodes had acknowledged."""
     removed, mine = name + "removed", name + "mine"
-    with using(own, 1, 2) as [one, two], using(own, 3) as [home]:
+    with using(shared, 1, 2) as [one, two], using(shared, 3) as [home]:
         made = home.do("open", name, MAKE, 0o600, 16, 512)
         here, there = one.do("open", name), two.do("open", name)
         home.do("chmod", made, 0o644)
@@ -146,7 +139,7 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
         home.do("unlink", removed)
         home.do("send", nameless, "still there")
         home.do("open", mine, MAKE)
-        own.crash(3)
+        shared.crash(3)
         assert two.do("getattr", there) == [0, 16, 512, 4]
         assert two.do("about", two.do("open", name)) == [0o644, 0, 0]
         assert two.do("receive", kept) == [0, "still there"]
@@ -162,8 +155,8 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
         assert one.do("receive", local) == [1, "b"]
         one.do("send", here, "f")
         one.do("chmod", local, 0o604)
-        wait_until(lambda: own.sees_all(1, 2), "node 3 is gone")
-        own.crash(1)
+        wait_until(lambda: shared.sees_all(1, 2), "node 3 is gone")
+        shared.crash(1)
         assert [two.do("receive", there) for _ in range(3)] == [[1, "c"], [1, "d"], [0, "f"]]
         assert two.do("about", two.do("open", name)) == [0o604, 0, 0]
         two.do("send", kept, "for itself")
@@ -173,10 +166,10 @@ def test_a_queue_outlives_its_node(own: Cluster, name: str) -> None:
 
 
 @pytest.mark.slow
-def test_who_waits_goes_on(own: Cluster, name: str) -> None:
+def test_who_waits_goes_on(shared: Cluster, name: str) -> None:
     """Callers wait for a message, for room, for either by poll, and for a notification."""
     full, empty = name + "full", name + "empty"
-    with using(own, 1, 2) as [one, two], using(own, 3) as [home]:
+    with using(shared, 1, 2) as [one, two], using(shared, 3) as [home]:
         home.do("send", home.do("open", full, MAKE, 0o600, 1), "first")
         for each in (name, empty):
             home.do("open", each, MAKE)
@@ -188,7 +181,7 @@ def test_who_waits_goes_on(own: Cluster, name: str) -> None:
         one.do("notify", watched)
         for waiting in (sending, receiving, interrupted, watching):
             waiting.wait_blocked()
-        own.crash(3)
+        shared.crash(3)
         two.interrupt(interrupted)
         assert refused(interrupted.result) == "EINTR"
         assert two.do("receive", theirs) == [0, "first"]
@@ -204,7 +197,7 @@ def test_who_waits_goes_on(own: Cluster, name: str) -> None:
             two.do("unlink", each)
 
 
-def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
+def test_its_node_dies_while_it_flows(shared: Cluster, name: str) -> None:
     """Each acknowledged message is there once, whether it came from the home or another node."""
     names = [name + each for each in ("sent", "taken", "between")]
     crashed = threading.Event()
@@ -220,7 +213,7 @@ def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
                 return
             done.append(doing.result())
 
-    with using(own, 1, 2) as [one, two], using(own, 3) as [home]:
+    with using(shared, 1, 2) as [one, two], using(shared, 3) as [home]:
         there = [home.do("open", each, MAKE) for each in names]
         ours, theirs = ([who.do("open", each) for each in names] for who in (one, two))
         draining = one.begin("drain", ours[0])
@@ -236,7 +229,7 @@ def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
         for thread in threads:
             thread.start()
         wait_until(lambda: len(sent) > 8 and len(taken) > 8, "they flow")
-        own.crash(3)
+        shared.crash(3)
         crashed.set()
         for thread in threads:
             thread.join()
@@ -260,9 +253,9 @@ def test_its_node_dies_while_it_flows(own: Cluster, name: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
+def test_the_heirs_daemon_dies_as_well(shared: Cluster, name: str) -> None:
     """Node 2 has the queue; the daemon that takes the queue over is killed several times."""
-    with using(own, 1, via=3) as [one], using(own, 3) as [third], using(own, 2) as [home]:
+    with using(shared, 1, via=3) as [one], using(shared, 3) as [third], using(shared, 2) as [home]:
         made = home.do("open", name, MAKE, 0o600, 2)
         here, there = one.do("open", name), third.do("open", name)
         for text in ("first", "second"):
@@ -274,15 +267,15 @@ def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
         receiving = one.begin("receive", one.do("open", name + "given"))
         for waiting in (sending, receiving):
             waiting.wait_blocked()
-        stop_daemon(own, 1, 10, then="KILL")
-        wait_until(lambda: not answers(own, 1), "the daemon of node 1 is stopped")
+        stop_daemon(shared, 1, 10, then="KILL")
+        wait_until(lambda: not answers(shared, 1), "the daemon of node 1 is stopped")
         third.do("send", theirs, "once")
         assert home.do("getattr", given)[3] == 0
-        own.crash(2)
+        shared.crash(2)
         assert receiving.result() == [0, "once"]
         assert third.do("getattr", theirs)[3] == 0
         for _ in range(2):
-            kill_daemon(own, 1)
+            kill_daemon(shared, 1)
         assert [third.do("receive", there) for _ in range(2)] == [[0, "first"], [0, "second"]]
         sending.result()
         assert third.do("receive", there) == [0, "third"]
@@ -296,12 +289,12 @@ def test_the_heirs_daemon_dies_as_well(own: Cluster, name: str) -> None:
 
 
 @pytest.mark.slow
-def test_who_uses_it_dies(own: Cluster, name: str) -> None:
+def test_who_uses_it_dies(shared: Cluster, name: str) -> None:
     """No process of a dead node takes a message that is sent now.
 
     Then the home dies: a full queue of the usual size is kept, a larger queue is not.
     """
-    with using(own, 1, 2) as [one, two], using(own, 1) as [user], using(own, 3) as [third]:
+    with using(shared, 1, 2) as [one, two], using(shared, 1) as [user], using(shared, 3) as [third]:
         kept = one.do("open", name, MAKE)
         large = one.do("open", name + "large", MAKE, 0o600, 10, 8192)
         much = one.do("open", name + "much", MAKE, 0o600, 13, 8192)
@@ -320,14 +313,14 @@ def test_who_uses_it_dies(own: Cluster, name: str) -> None:
             one.do("send", much, text)
         using_it = third.do("open", name)
         third.begin("receive", using_it).wait_blocked()
-        own.crash(3)
-        wait_until(lambda: own.nodes()[1]["members"] == [1, 2], "its death is confirmed")
+        shared.crash(3)
+        wait_until(lambda: shared.nodes()[1]["members"] == [1, 2], "its death is confirmed")
         for text in ("a", "b"):
             one.do("send", kept, text)
         ours = two.do("open", name)
         assert two.do("receive", ours)[1] == "a"
-        own.restore(1, 2, 3)
-        own.crash(1)
+        shared.restore(1, 2, 3)
+        shared.crash(1)
         assert two.do("receive", ours) == [0, "b"]
         whole = two.do("open", name + "large")
         assert [two.do("receive", whole)[1] for _ in texts] == texts

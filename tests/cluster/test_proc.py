@@ -13,6 +13,8 @@ import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
 
+pytestmark = pytest.mark.reuses
+
 ALICE, BOB = 1001, 1002
 
 # The target: a process of Alice's, with a file of the root open, a thread, and a secret.

@@ -12,6 +12,8 @@ from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.marks import slowly
 
+pytestmark = pytest.mark.reuses
+
 PROGRAM = (TOP / "tests/programs/semaphores.py").read_text()
 ROUNDS = "40"
 

@@ -10,6 +10,8 @@ import pytest
 
 from support.clusters import Cluster, answers, kill_daemon, stop_daemon, wait_until
 
+pytestmark = pytest.mark.reuses
+
 # The target: prints each signal that comes, with its sender and value.
 TARGET = """\
 import os, signal, sys, threading

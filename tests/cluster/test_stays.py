@@ -11,9 +11,11 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, kill_daemon, set_fault, started, wait_until
+from support.clusters import Cluster, kill_daemon, set_fault, wait_until
 from support.families import PROGRAM, Parent, check_empty, move
 from support.pairs import HEAD, Pair
+
+pytestmark = pytest.mark.reuses
 
 PAIRS = TOP / "tests/programs/pairs.py"
 
@@ -28,13 +30,6 @@ IMAGES = ["pstree.img", "pagemap-*.img"]
 
 HEAVY = "ballast = b'x' * (24 << 20)\n"
 """Its memory follows."""
-
-
-@pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
 
 
 @pytest.fixture

@@ -8,9 +8,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.clusters import Cluster, kill_daemon, wait_until
 from support.fifos import Refused
 from support.ipc import CREAT, EXCL, MEMORY, IpcActor, using
+
+pytestmark = pytest.mark.reuses
 
 _keys = itertools.count(0x7710)
 RDONLY = 0o10000
@@ -20,19 +22,12 @@ WAIT, WAKE = 0, 1
 REMOVED = 0o1000
 
 
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def trio(own: Cluster) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up; no segment is left."""
-    own.restore(1, 2, 3)
-    yield own
-    wait_until(lambda: not list_files(own), "all files are gone")
+    shared.restore(1, 2, 3)
+    yield shared
+    wait_until(lambda: not list_files(shared), "all files are gone")
 
 
 @pytest.fixture

@@ -9,6 +9,8 @@ import pytest
 
 from support.clusters import Cluster
 
+pytestmark = pytest.mark.reuses
+
 COUNT = 150
 
 

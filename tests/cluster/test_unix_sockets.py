@@ -15,27 +15,15 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.clusters import Cluster, kill_daemon, wait_until
 from support.fifos import Actor, Doing, Refused, acting
+
+pytestmark = pytest.mark.reuses
 
 PAIRS = [(1, 1), (1, 2), (2, 1)]
 """Where the server is, and the client: on one node it is the kernel's own affair."""
 
 _numbers = itertools.count(1)
-
-
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def trio(own: Cluster) -> Cluster:
-    """The three nodes, all up."""
-    own.restore(1, 2, 3)
-    return own
 
 
 @pytest.fixture
@@ -45,16 +33,16 @@ def path() -> str:
 
 
 @pytest.fixture(params=PAIRS, ids=lambda pair: f"{pair[1]}to{pair[0]}")
-def pair(request: pytest.FixtureRequest, own: Cluster) -> Iterator[tuple[Actor, Actor]]:
+def pair(request: pytest.FixtureRequest, shared: Cluster) -> Iterator[tuple[Actor, Actor]]:
     """Server and client."""
-    with acting(own, *request.param) as (server, client):
+    with acting(shared, *request.param) as (server, client):
         yield server, client
 
 
 @pytest.fixture(params=PAIRS[1:], ids=lambda pair: f"{pair[1]}to{pair[0]}")
-def apart(request: pytest.FixtureRequest, own: Cluster) -> Iterator[tuple[Actor, Actor]]:
+def apart(request: pytest.FixtureRequest, shared: Cluster) -> Iterator[tuple[Actor, Actor]]:
     """Server and client, on two nodes."""
-    with acting(own, *request.param) as (server, client):
+    with acting(shared, *request.param) as (server, client):
         yield server, client
 
 
@@ -169,9 +157,9 @@ def check_messages(server: Actor, client: Actor, path: str) -> None:
     server.do("close", here)
 
 
-def test_who_may_not_open_it_has_it(own: Cluster, path: str) -> None:
-    own.run(3, "chmod", "755", "/root")
-    with acting(own, 1, 2) as [server, client]:
+def test_who_may_not_open_it_has_it(shared: Cluster, path: str) -> None:
+    shared.run(3, "chmod", "755", "/root")
+    with acting(shared, 1, 2) as [server, client]:
         listening = server.do("bind", path)
         client.do("become", 1000, 1001, [])
         there = client.do("connect", path)
@@ -186,9 +174,9 @@ def test_who_may_not_open_it_has_it(own: Cluster, path: str) -> None:
         assert server.do("pread", file, 100, 0) == "for youback"
 
 
-def test_what_cannot_be_passed_on_is_missed_by_all(own: Cluster, path: str) -> None:
+def test_what_cannot_be_passed_on_is_missed_by_all(shared: Cluster, path: str) -> None:
     """Only the affected connection ends; killing the opener of files ends no other either."""
-    with acting(own, 1, 2) as [server, client]:
+    with acting(shared, 1, 2) as [server, client]:
         file = server.do("open", "/etc/passwd", os.O_RDONLY)
         here, there = join(server, client, path)
         other, far = join(server, client, f"{path}.other")
@@ -198,7 +186,7 @@ def test_what_cannot_be_passed_on_is_missed_by_all(own: Cluster, path: str) -> N
         assert client.do("receive", there, 100, 8) == ["before", [], False]
         assert client.do("receive", there, 100, 8) == ["", [], False]
         wait_until(lambda: is_broken(server, here), "the sender hears it")
-        kill_opener(own, 2)
+        kill_opener(shared, 2)
         server.do("send_fds", other, "x", [file])
         _, [come], _ = client.do("receive", far, 100, 8)
         assert client.do("read", come, 5) == "root:"
@@ -211,9 +199,9 @@ def kill_opener(cluster: Cluster, node: int) -> None:
 
 
 @pytest.mark.parametrize("nodes", PAIRS, ids=str)
-def test_credentials(own: Cluster, path: str, nodes: tuple[int, int]) -> None:
-    own.run(3, "chmod", "755", "/root")
-    with acting(own, *nodes) as [server, client]:
+def test_credentials(shared: Cluster, path: str, nodes: tuple[int, int]) -> None:
+    shared.run(3, "chmod", "755", "/root")
+    with acting(shared, *nodes) as [server, client]:
         listening = server.do("bind", path)
         server.do("become", 1, 2, [3])
         root = client.do("connect", path)
@@ -223,9 +211,9 @@ def test_credentials(own: Cluster, path: str, nodes: tuple[int, int]) -> None:
         assert client.do("credentials", root) == [server.pid, 0, 0]
         client.do("become", 1000, 1001, [1002, 1003])
         # Connecting needs write permission on the socket.
-        own.run(3, "chmod", "700", path)
+        shared.run(3, "chmod", "700", path)
         assert refuses(errno.EACCES, client, "connect", path)
-        own.run(3, "sh", "-c", "chown :1003 $0; chmod 720 $0", path)
+        shared.run(3, "sh", "-c", "chown :1003 $0; chmod 720 $0", path)
         there = client.do("connect", path)
         here = server.do("accept", listening)
         assert server.do("credentials", here) == [client.pid, 1000, 1001]
@@ -233,16 +221,16 @@ def test_credentials(own: Cluster, path: str, nodes: tuple[int, int]) -> None:
         assert client.do("credentials", there) == [server.pid, 0, 0]
 
 
-def test_who_has_come_by_onnode_is_himself(own: Cluster, path: str) -> None:
+def test_who_has_come_by_onnode_is_himself(shared: Cluster, path: str) -> None:
     """The client's PID is in use on the server's node: the client's ghost has it."""
     script = (
         'import os, socket; one = socket.socket(socket.AF_UNIX); one.connect("'
         + path
         + '"); print(os.getpid(), one.recv(100).decode())'
     )
-    with acting(own, 1) as [server]:
+    with acting(shared, 1) as [server]:
         listening = server.do("bind", path)
-        client = own.start_python(
+        client = shared.start_python(
             1, "import os, sys; os.execvp('onnode', ['onnode', '2', 'python3', '-c', sys.argv[1]])",
             script,
         )  # fmt: skip
@@ -279,7 +267,7 @@ def test_errors(apart: tuple[Actor, Actor], path: str) -> None:
             actor.do("close", fd)
 
 
-def test_a_full_backlog(own: Cluster, apart: tuple[Actor, Actor], path: str) -> None:
+def test_a_full_backlog(shared: Cluster, apart: tuple[Actor, Actor], path: str) -> None:
     server, client = apart
     listening = server.do("bind", path, "stream", 0)
     fds = [client.do("connect", path)]
@@ -287,7 +275,7 @@ def test_a_full_backlog(own: Cluster, apart: tuple[Actor, Actor], path: str) -> 
     # A client waits, and is interrupted.
     script = f'import socket; socket.socket(socket.AF_UNIX).connect("{path}")'
     words = ("timeout", "-s", "INT", "1", "python3", "-c", script)
-    assert "KeyboardInterrupt" in own.try_run(client.node, *words).err
+    assert "KeyboardInterrupt" in shared.try_run(client.node, *words).err
     waiting = client.begin("connect", path)
     waiting.wait_blocked()
     first = server.do("accept", listening)
@@ -470,22 +458,22 @@ def check_answers(server: Actor, client: Actor, path: str) -> None:
 
 def check_answers_to_who_is_connected(server: Actor, client: Actor, path: str) -> None:
     """Check that a connected socket takes datagrams from its peer alone."""
-    own = f"{path}.own"
+    shared = f"{path}.own"
     here, stranger = (server.do("bind", name, "dgram") for name in (path, f"{path}.stranger"))
-    there = client.do("bound_then_connected", own, path, "dgram")
+    there = client.do("bound_then_connected", shared, path, "dgram")
     client.do("write", there, "question")
-    assert server.do("receive_from", here, 100) == ["question", own]
-    server.do("send_from", here, own, "answer")
+    assert server.do("receive_from", here, 100) == ["question", shared]
+    server.do("send_from", here, shared, "answer")
     assert client.do("receive_from", there, 100) == ["answer", path]
-    assert refuses(errno.EPERM, server, "send_from", stranger, own, "from nobody")
+    assert refuses(errno.EPERM, server, "send_from", stranger, shared, "from nobody")
     client.do("connect_to", there, f"{path}.stranger")
     # Between nodes, a sender that is no longer the peer gets its error later.
     with contextlib.suppress(Refused):
-        server.do("send_from", here, own, "from nobody")
-    server.do("send_from", stranger, own, "from its peer")
+        server.do("send_from", here, shared, "from nobody")
+    server.do("send_from", stranger, shared, "from its peer")
     assert client.do("receive_from", there, 100) == ["from its peer", f"{path}.stranger"]
     client.do("connect_to", there, path)
-    wait_until(functools.partial(can, server, "connect_to", here, own), "it may again")
+    wait_until(functools.partial(can, server, "connect_to", here, shared), "it may again")
     for actor, fd, other, others in ((server, here, client, there), (client, there, server, here)):
         actor.do("write", fd, "both are connected")
         assert other.do("read", others, 100) == "both are connected"
@@ -496,11 +484,11 @@ def check_answers_to_who_is_connected(server: Actor, client: Actor, path: str) -
 def check_the_clients_name(server: Actor, client: Actor, path: str) -> None:
     for kind in ("stream", "packet"):
         listening = server.do("bind", f"{path}.{kind}", kind)
-        own = f"{path}.{kind}.own"
-        there = client.do("bound_then_connected", own, f"{path}.{kind}", kind)
+        shared = f"{path}.{kind}.own"
+        there = client.do("bound_then_connected", shared, f"{path}.{kind}", kind)
         here = server.do("accept", listening)
-        assert client.do("names", there) == [own, f"{path}.{kind}"]
-        assert server.do("names", here) == [f"{path}.{kind}", own]
+        assert client.do("names", there) == [shared, f"{path}.{kind}"]
+        assert server.do("names", here) == [f"{path}.{kind}", shared]
         for actor, fd in ((server, listening), (server, here), (client, there)):
             actor.do("close", fd)
 
@@ -514,16 +502,15 @@ done
 
 def count_fds(cluster: Cluster, node: int) -> int:
     """Return how many descriptors the porter of a node has."""
-    words = ("exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c")
-    return max(map(int, cluster.ssi(*words, COUNT_FDS).split()))
+    return max(map(int, cluster.try_run(node, "sh", "-c", COUNT_FDS, ramdisk=True).out.split()))
 
 
 def test_what_led_to_and_from_sockets_that_are_closed_ends(
-    own: Cluster, apart: tuple[Actor, Actor], path: str
+    shared: Cluster, apart: tuple[Actor, Actor], path: str
 ) -> None:
     server, client = apart
     here = server.do("bind", path, "dgram")
-    before = {node: count_fds(own, node) for node in (1, 2)}
+    before = {node: count_fds(shared, node) for node in (1, 2)}
     for number in range(8):
         name = f"{path}.{number}"
         there = client.do("bind", name, "dgram")
@@ -537,7 +524,7 @@ def test_what_led_to_and_from_sockets_that_are_closed_ends(
         assert server.do("read", here, 100) == f"the last words of {number}"
     # One connection to the server is left, whose end no call has asked for yet.
     for node, most in before.items():
-        wait_until(lambda: count_fds(own, node) <= most + 3, "they end")  # noqa: B023
+        wait_until(lambda: count_fds(shared, node) <= most + 3, "they end")  # noqa: B023
     server.do("close", here)
 
 
@@ -615,14 +602,14 @@ def test_the_clients_node_dies(trio: Cluster, path: str) -> None:
         files, far = join(server, client, f"{path}.files")
         client.begin("pour", far, client.do("open", "/etc/passwd", os.O_RDONLY), 10**6)
         server.do("drain", files, 0, 500)
-        grams, own = server.do("bind", f"{path}.grams", "dgram"), f"{path}.own"
-        check_answer(server, grams, client, client.do("bind", own, "dgram"), path)
+        grams, shared = server.do("bind", f"{path}.grams", "dgram"), f"{path}.own"
+        check_answer(server, grams, client, client.do("bind", shared, "dgram"), path)
         trio.crash(3)
         assert reading.result() == "the last words"
         wait_until(lambda: is_broken(server, here), "the server hears it")
         # Each message that has arrived has its descriptor.
         assert 500 <= server.do("drain", files, 500, 10**6) < 10**6
-        to_nobody = ("send_from", grams, own, "to nobody")
+        to_nobody = ("send_from", grams, shared, "to nobody")
         wait_until(lambda: not can(server, *to_nobody), "nobody hears an answer")
         assert refuses(errno.ECONNREFUSED, server, *to_nobody)
         # One of the two unaccepted clients was connected; nothing is left of the other client.

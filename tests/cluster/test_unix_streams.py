@@ -10,31 +10,18 @@ import os
 import select
 import signal
 import stat
-from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.clusters import Cluster, kill_daemon, wait_until
 from support.fifos import Actor, Refused, acting
+
+pytestmark = pytest.mark.reuses
 
 _numbers = itertools.count(1)
 MANY = 12
 PASSED = 60
 KEPT = os.O_ACCMODE | os.O_NONBLOCK
-
-
-@pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
-
-
-@pytest.fixture
-def trio(own: Cluster) -> Cluster:
-    """The three nodes, all up."""
-    own.restore(1, 2, 3)
-    return own
 
 
 def join(server: Actor, client: Actor, kind: str = "stream") -> tuple[int, int]:

@@ -61,10 +61,11 @@ def copy_images(images: Images, folder: Path) -> Images:
 
 def make_home(person: Person) -> None:
     """Make a home in which all images count as built by `person`."""
-    cache = person.home / "cache/ssi"
+    cache = person.home / "cache/ssi/images"
     cache.mkdir(parents=True)
     (person.home / "run").mkdir(mode=0o700)
-    subprocess.run(["cp", "-a", "--sparse=always", cache_dir() / "images", cache], check=True)
+    images = [path for path in cache_dir().glob("images/*") if path.name != "machine"]
+    subprocess.run(["cp", "-a", "--sparse=always", *images, cache], check=True)
     if person.uid:
         subprocess.run(["chown", "-R", str(person.uid), person.home], check=True)
 
@@ -212,7 +213,7 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
         # A crash takes a fraction of a stop's time, and the root is deleted anyway.
         with contextlib.suppress(OSError, ValueError, SsiError):
             ssi.try_("rm", str(number), *map(str, cluster.nodes()))
-        if any(c["id"] == number for c in ssi.json("ls")):
+        if control.exists() and any(c["id"] == number for c in ssi.json("ls")):
             ssi("stop", str(number))
         ssi("clean", "--kept", str(number))
 
