@@ -84,7 +84,7 @@ check-slow: setup
 test: ALSO = test
 test: setup
 	bin/ssi doctor || true
-	$(PYTEST) -n 3 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
+	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
 	bin/ssi build all
 	$(VENV)/bin/python -P tools/test_clusters.py $(WORKERS)
 
