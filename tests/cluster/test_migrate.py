@@ -12,7 +12,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.node.migration import criu
-from support.clusters import Cluster, Ssi, started, wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
 from support.programs import install
 from support.terminal import PASSWORD, Terminal, attached
 from support.worker import working
@@ -317,6 +317,30 @@ def test_a_signal_that_came_before_the_move_ends_a_wait(trio: Cluster, call: str
         trio.run(1, "sh", "-c", 'kill -STOP "$0"; kill -USR1 "$0"; migrate 2 "$0"', pid)
         trio.run(3, "kill", "-CONT", pid)
         assert process.stdout.read().decode() == f"heard\n-1 {errno.EINTR}\n"
+
+
+STOPPED_AWAY = """\
+import os, signal, subprocess
+child = subprocess.Popen(["sleep", "1000"])
+child.send_signal(signal.SIGSTOP)
+os.waitpid(child.pid, os.WUNTRACED)
+subprocess.run(["migrate", "2", str(child.pid)], check=True)
+print("moved", child.pid, flush=True)
+print("ended", child.wait(), flush=True)
+"""
+
+
+@pytest.mark.parametrize("end", ["kill", "crash"])
+def test_a_process_that_moved_while_stopped_ends_without_continuing(trio, end):
+    """The ghost stops before it connects to ssid, so ssid must wake the ghost for the end."""
+    with working(trio, 1, "python3", "-c", STOPPED_AWAY) as parent:
+        pid = parent.say("moved").split()[1]
+        if end == "kill":
+            assert run_in_ramdisk(trio, 2, f"kill -9 {pid}").status == 0
+        else:
+            trio.crash(2)
+        assert parent.say("ended") == "ended -9"
+    trio.restore(1, 2, 3)
 
 
 SERVER = """\

@@ -28,6 +28,7 @@ MAX_NUMBER = 2**63
 _QUEUEINFO = 129  # x86-64
 _INFO = struct.Struct("=iii4xIIi")
 INFO_SIZE = 128
+LOOK_S = 0.2
 
 
 class Kind(enum.StrEnum):
@@ -155,3 +156,13 @@ def wake(pid: int) -> None:
     info = _INFO.pack(signal.SIGCONT, 0, -1, os.getpid(), 0, OWN_SIGNAL).ljust(INFO_SIZE, b"\0")
     with contextlib.suppress(ProcessLookupError):
         syscall(_QUEUEINFO, pid, signal.SIGCONT, info)
+
+
+async def wake_until_settled(ghost: Ghost) -> None:
+    """Wait until the ghost has connected or ended. A stopped ghost cannot connect, so wake it."""
+    while not ghost.is_settled:
+        if is_stopped(ghost.pid):
+            wake(ghost.pid)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LOOK_S):
+                await ghost.changes.wait_for(lambda: ghost.is_settled)

@@ -43,6 +43,7 @@ from ssi.node.process.ghost import (
     is_process,
     is_stopped,
     wake,
+    wake_until_settled,
 )
 from ssi.node.process.orders import (
     ANSWERED,
@@ -403,12 +404,11 @@ class Ghosts:
                 self._tasks.spawn(self._end_with_node(ghost))
 
     async def _end_with_node(self, ghost: Ghost) -> None:
-        await ghost.changes.wait_for(lambda: ghost.is_settled)
+        await wake_until_settled(ghost)
         if not ghost.over and ghost.output:
             if ghost.kind == Kind.GHOST:
                 await ghost.output.error(f"onnode: node{ghost.node} was lost\r\n")
-            await self.order(ghost, pack_order(Order.STATE, value=signal.SIGKILL))
-            ghost.over = True
+            await self.set_state(ghost, signal.SIGKILL)
 
     # -- a ghost's reports -----------------------------------------------------------------------
 
@@ -563,8 +563,10 @@ class Ghosts:
             if ghost.stops or is_stopped(ghost.pid):
                 return
             ghost.stops = True
-        if not os.WIFSTOPPED(status) and not others:
-            self._porter.forget_ghost(ghost.id)
+        else:
+            if not others:
+                self._porter.forget_ghost(ghost.id)
+            await wake_until_settled(ghost)
         await self.order(ghost, pack_order(Order.STATE, value=status, size=int(others)))
         # Let the ghost run first: the caller waits for the ghost, not for the code below.
         os.sched_yield()
