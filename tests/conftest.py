@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Facts about the machine, for the summary of a test run."""
+"""A time limit that holds in every phase of a test, and facts about the machine."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import pytest
 
 LOOK_S = 0.05
 PAUSE_S = 0.5
+AGAIN_S = 30
 
 
 class Pauses:
@@ -50,6 +51,26 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_unconfigure(config: pytest.Config) -> None:
     if pauses := config.stash.get(PAUSES, None):
         pauses.end()
+
+
+LIMIT = pytest.StashKey[object]()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_timeout_set_timer(item, settings):
+    """Interrupt a late test again and again: the test's cleanup may hang as well."""
+    item.stash[LIMIT] = settings
+    is_set = yield
+    if signal.getitimer(signal.ITIMER_REAL)[0]:
+        signal.setitimer(signal.ITIMER_REAL, settings.timeout, AGAIN_S)
+    return is_set
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item):
+    """Give the teardown a new limit: pytest-timeout drops the limit when a test fails."""
+    if settings := item.stash.get(LIMIT, None):
+        item.config.hook.pytest_timeout_set_timer(item=item, settings=settings)
 
 
 def pytest_terminal_summary(
