@@ -9,15 +9,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import mmap
 import os
 from collections.abc import Iterator
 
+from ssi.node.complaints import Complaints
 from ssi.node.libc import syscall
 from ssi.node.pids import RANGE
 from ssi.node.root import SYSROOT
 from ssi.node.smallfiles import read_record, read_text
 from ssi.node.waiting import by_own_thread
+
+logger = logging.getLogger(__name__)
 
 LOOK_S = 1.0
 
@@ -62,16 +66,21 @@ def wake_process(pid: int, device: int) -> None:
                 _wake_at(path, int(offset, 16) + address - start)
 
 
-def _wake_all(device: int) -> None:
+def _wake_all(device: int, complaints: Complaints) -> None:
     for name in os.listdir("/proc"):
         if name.isdigit() and int(name) >= RANGE:
-            with contextlib.suppress(OSError):  # the process or its mapping has gone
+            try:
                 wake_process(int(name), device)
+            except (FileNotFoundError, ProcessLookupError):
+                continue  # the process or its mapping has gone
+            except OSError as error:
+                complaints.add(f"process {name}", f"ssid cannot wake its futexes: {error}")
 
 
 async def run() -> None:
     """Wake the userland's sleepers, until cancelled."""
     device = (await by_own_thread(SYSROOT.stat)).st_dev
+    complaints = Complaints(logger)
     while True:
         await asyncio.sleep(LOOK_S)
-        await by_own_thread(lambda: _wake_all(device))
+        await by_own_thread(lambda: _wake_all(device, complaints))
