@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import array
 import asyncio
+import contextlib
 import dataclasses
 import enum
 import logging
@@ -205,7 +206,8 @@ class Launcher:
                 lambda: not connection.connect_ex(os.fspath(self._path)), within_s=CONNECT_S
             ):
                 raise SsiError(f"{PROGRAM} does not answer", hint="see /run/ssi/daemons.log")
-            reap(started)  # the launcher goes on in a child of this process
+            # The launcher goes on in a child of that process, and may answer before its end.
+            await wait_until(lambda: reap(started), within_s=CONNECT_S)
         self._take(connection)
         await self._changes.wait_for(lambda: self._told or self._socket is None)
 
@@ -308,7 +310,8 @@ class Launcher:
         job = self._jobs.get(key)
         if job and job.status is not None and self._socket:
             del self._jobs[key]
-            self._send(_HEAD.pack(_Request.FORGET, key.encode()))
+            with contextlib.suppress(ConnectionError):  # a stand-in has just ended
+                self._send(_HEAD.pack(_Request.FORGET, key.encode()))
 
     def keep(self, key: str, fd: int) -> None:
         """Make the launcher hand `fd` to each later ssid; this ssid keeps `fd` too."""
@@ -322,8 +325,8 @@ class Launcher:
         self._send(_ADOPT.pack(_Request.ADOPT, b"", 0))
 
     def end(self) -> None:
-        """End a stand-in."""
-        if self._socket:
+        """End a stand-in, unless the stand-in was killed."""
+        with contextlib.suppress(SsiError, ConnectionError):
             self._send(_HEAD.pack(_Request.END, b""))
 
     def _send_start(self, packet: bytes, details: bytes, fds: Sequence[int]) -> None:

@@ -60,10 +60,11 @@ def start_process(
         os.close(log)
 
 
-def reap(pid: int) -> None:
-    """Reap a process that has ended, if the process is a child of ssid."""
+def reap(pid: int) -> bool:
+    """Reap a child of ssid that has ended; False if the child still runs."""
     with contextlib.suppress(ChildProcessError):
-        os.waitpid(pid, os.WNOHANG)
+        return os.waitpid(pid, os.WNOHANG)[0] == pid
+    return True
 
 
 def find_process(name: str) -> int:

@@ -128,7 +128,7 @@ class Bodies:
         body.pid, body.begun, body.status, body.parent, body.foreground = 0, 0, None, 0, 0
         body.job = PREFIX + key
         body.phase, body.kept = Phase.HERE, False
-        body.reporter, body.ended, body.gone = None, asyncio.Event(), asyncio.Event()
+        body.is_reported, body.ended, body.gone = False, asyncio.Event(), asyncio.Event()
         self._lead(body)
         return body
 
@@ -193,7 +193,7 @@ class Bodies:
 
     async def give_back(self, body: Body) -> None:
         """Undo `expect_in_place` after a failed arrival: the process resumes its former role."""
-        if body.reporter:
+        if body.is_reported:
             self.leave_behind(body)
             self._arrivals.tell()
             return
@@ -410,8 +410,9 @@ class Bodies:
         self._take_status(body, await exits.wait_status(body.pid))
 
     def _start_reporter(self, body: Body) -> None:
-        if body.reporter is None:
-            body.reporter = self._tasks.spawn(self._report_states(body))
+        if not body.is_reported:
+            body.is_reported = True
+            self._tasks.spawn(self._report_states(body))
 
     async def _report_states(self, body: Body) -> None:
         """Report the body's state changes to the ghost, until the body has ended."""

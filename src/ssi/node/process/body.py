@@ -62,8 +62,8 @@ class Body:
     """Descriptors that have been closed, and of which the ghost is about to hear."""
     ended: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
     """Set once the body's status is known."""
-    reporter: asyncio.Task[None] | None = None
-    """The task that reports the body's state changes to the ghost."""
+    is_reported: bool = False
+    """Whether a task reports the body's state changes to the ghost."""
     gone: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
     """Nothing is left here of a body that has moved, or has ended."""
     states: asyncio.Queue[int] = dataclasses.field(default_factory=asyncio.Queue)

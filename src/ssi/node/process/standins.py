@@ -306,8 +306,7 @@ class StandIns:
         if one.ending:
             one.ending.cancel()
             one.ending = None
-        with contextlib.suppress(SsiError):  # the stand-in was killed
-            one.client.end()
+        one.client.end()
         parent, key = self.parent_of(one.above, one.devices), f"{PREFIX}{one.pid}"
         if not await self._wait_end(parent, key, within_s=END_S):
             logger.warning("stand-in %d does not end, and is killed", one.pid)
