@@ -250,6 +250,7 @@ def test_a_taken_pid(trio: Cluster) -> None:
         1, "sh", "-c", f"echo {before} >/run/ssi/proc/sys/kernel/ns_last_pid; {SLEEP}"
     ).strip()
     assert other == counting.pid
+    wait_until(lambda: trio.run(1, "cat", f"/proc/{other}/comm") == "sleep\n", "sleep runs")
     for node in (1, 2):
         refused = trio.try_run(node, "restart", "/srv/taken")
         assert refused.status == 1
