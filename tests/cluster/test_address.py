@@ -20,6 +20,7 @@ from support.clusters import (
     started,
     wait_until,
 )
+from support.marks import slowly
 
 NODES = (1, 2, 3)
 SECOND, LISTED, IPV6 = "192.168.50.201", "192.168.50.202", f"{NETWORK6}200"
@@ -228,7 +229,7 @@ def test_who_listens_no_more_gets_no_new_connection(trio: Cluster) -> None:
         assert talk(client)[0] == "2"
 
 
-@pytest.mark.parametrize("at", [CLUSTER_ADDRESS, IPV6])
+@pytest.mark.parametrize("at", [CLUSTER_ADDRESS, *slowly(IPV6)])
 def test_a_node_dies(trio: Cluster, at: str) -> None:
     victim = max(set(NODES) - {init_node(trio)})
     others = [node for node in NODES if node != victim]

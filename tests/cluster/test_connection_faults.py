@@ -18,9 +18,9 @@ RESET = "ConnectionResetError"
 
 OFTEN = [
     ("source", "departure-ready", "target"), ("target", "arrival-ready", "source"),
-    ("director", "departure-committed", "target"), ("source", "departure-dumped", RESET),
 ]  # fmt: skip
 SELDOM = [
+    ("director", "departure-committed", "target"), ("source", "departure-dumped", RESET),
     ("source", "departure-begun", RESET), ("source", "departure-sent", RESET),
     ("source", "departure-committed", "target"), ("source", "departure-done", "target"),
     ("target", "arrival-begun", "source"), ("target", "arrival-restoring", "source"),
@@ -74,6 +74,7 @@ def test_a_node_dies(trio: Cluster, victim: str, point: str, answers: str) -> No
     trio.run(witness, "kill", pid)
 
 
+@pytest.mark.slow
 def test_a_client_that_only_waits_hears_of_the_death(trio: Cluster) -> None:
     """The stopped server's kernel has acknowledged the line, so the client sends nothing more."""
     trio.restore(*NODES)

@@ -52,6 +52,7 @@ def test_no_acknowledged_write_is_lost(trio: Cluster) -> None:
     trio.run(3, "rm", "/root/journal")
 
 
+@pytest.mark.slow
 def test_the_last_one_goes_on(ssi: Ssi) -> None:
     with started(ssi, 4) as cluster:
         cluster.run(1, "sh", "-c", "echo all >/root/who; sync /root/who")
@@ -129,6 +130,7 @@ def test_a_cluster_all_of_whose_nodes_are_lost_says_so(trio: Cluster) -> None:
     assert all(f"node{node} was lost at" in trio.ssi("ls") for node in (1, 2, 3))
 
 
+@pytest.mark.slow
 def test_a_node_whose_root_has_failed_ends(trio: Cluster) -> None:
     """GFS2 withdraws after an error of the disk, or when it is told to."""
     withdraw = "for each in /sys/fs/gfs2/*/withdraw; do echo 1 >$each; done"
@@ -146,6 +148,7 @@ def test_a_node_whose_daemon_cannot_start_ends(trio: Cluster) -> None:
     assert "its daemon (ssid) cannot start" in trio.ssi("ls")
 
 
+@pytest.mark.slow
 def test_the_kernel_ends_users_processes_first_when_memory_is_short(trio: Cluster) -> None:
     script = "for each in /proc/[0-9]*; do echo $(cat $each/comm $each/oom_score_adj); done"
     scores = run_in_ramdisk(trio, 1, f"({script}) 2>/dev/null").out.splitlines()

@@ -15,6 +15,7 @@ import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
 from support.fifos import Actor, Refused, acting, connect
+from support.marks import slowly
 
 pytestmark = pytest.mark.reuses
 
@@ -50,7 +51,7 @@ def home_at(actor: Actor, path: str) -> int:
     return int(actor.do("open", path, os.O_RDWR))
 
 
-@pytest.mark.parametrize("home", ["reader", "writer"])
+@pytest.mark.parametrize("home", ["reader", *slowly("writer")])
 def test_the_writers_node_dies(trio: Cluster, fifo: str, home: str) -> None:
     with acting(trio, 1, 3) as [reader, writer]:
         first = reader.read(fifo) if home == "reader" else writer.write(fifo)
@@ -73,7 +74,7 @@ def test_the_writers_node_dies(trio: Cluster, fifo: str, home: str) -> None:
             assert reader.do("read", reading, 100) == "after"
 
 
-@pytest.mark.parametrize("home", ["reader", "writer"])
+@pytest.mark.parametrize("home", ["reader", *slowly("writer")])
 def test_the_readers_node_dies(trio: Cluster, fifo: str, home: str) -> None:
     with acting(trio, 1, 3) as [writer, reader]:
         first = reader.read(fifo) if home == "reader" else writer.write(fifo)

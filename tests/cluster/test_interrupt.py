@@ -114,7 +114,7 @@ def test_a_start_whose_client_is_killed_ends(ssi: Ssi, moment: str) -> None:
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL])
-@pytest.mark.parametrize("moment", ["booting", "ring"])
+@pytest.mark.parametrize("moment", ["booting", *slowly("ring")])
 def test_an_add_that_ends_leaves_the_others_alone(
     trio: Cluster, moment: str, how: signal.Signals
 ) -> None:
@@ -143,6 +143,7 @@ def pair(ssi: Ssi) -> Iterator[tuple[Cluster, Cluster]]:
         yield one, other
 
 
+@pytest.mark.slow
 def test_two_clusters_do_not_see_each_other(pair: tuple[Cluster, Cluster]) -> None:
     one, other = pair
     assert one.number != other.number
@@ -166,6 +167,7 @@ def test_two_clusters_do_not_see_each_other(pair: tuple[Cluster, Cluster]) -> No
     other.run(1, "ping", "-c", "1", "-W", "5", "node2")
 
 
+@pytest.mark.slow
 def test_two_starts_of_one_cluster_at_once_make_one(ssi: Ssi) -> None:
     starts = [Starting(ssi) for _ in range(2)]
     said = [start.process.communicate(timeout=120) for start in starts]

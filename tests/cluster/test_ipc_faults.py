@@ -199,6 +199,7 @@ def test_a_users_node_dies(trio: Cluster, key: int) -> None:
         home.do("rmid", SEMAPHORES, given)
 
 
+@pytest.mark.slow
 def test_a_stream_goes_on_when_its_home_dies(trio: Cluster, key: int) -> None:
     """Nothing is lost or there twice, whatever was under way."""
     with using(trio, 3, 1, 2) as [home, sender, receiver]:

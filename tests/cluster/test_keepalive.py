@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.marks import slowly
 
 CONFIGS = "/etc/spawndaemon.d"
 STARTS = "/var/tmp/kept-starts"
@@ -123,7 +124,7 @@ def test_a_program_that_dies_runs_again(trio: Cluster) -> None:
     assert (again, other != pid) == (node, True)
 
 
-@pytest.mark.parametrize("role", ["init node", "other"])
+@pytest.mark.parametrize("role", ["init node", *slowly("other")])
 def test_its_node_dies(trio: Cluster, role: str) -> None:
     first = init_node(trio)
     victim = first if role == "init node" else max({1, 2, 3} - {first})
@@ -237,6 +238,7 @@ def test_only_what_floats_is_moved(trio: Cluster) -> None:
     assert wait_running(trio, "floats") == (other, number)
 
 
+@pytest.mark.slow
 def test_a_group_goes_together(trio: Cluster) -> None:
     configure(trio, "head")
     configure(trio, "hand")
@@ -297,6 +299,7 @@ def test_it_is_stopped_and_goes_on(trio: Cluster) -> None:
     wait_running(trio, "one")
 
 
+@pytest.mark.slow
 def test_what_is_registered_outlives_the_cluster(ssi: Ssi, trio: Cluster) -> None:
     register(trio, "one")
     register(trio, "two")

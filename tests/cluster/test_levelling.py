@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
+from support.marks import slowly
 from support.packages import install_packages
 
 BURN = "while :; do :; done"
@@ -165,6 +166,7 @@ def test_the_pinned_stay(calm_trio: Cluster) -> None:
         calm_trio.run(1, "kill", "-9", *map(str, pids))
 
 
+@pytest.mark.slow
 def test_who_is_pinned_where_he_is_stays(calm_trio: Cluster) -> None:
     script = f"setsid onnode -p 2 sh -c '{BURN}' </dev/null >/dev/null 2>&1 & echo $!"
     (pid,) = start(calm_trio, 2, script, below="bash")
@@ -235,7 +237,7 @@ def test_children_keep_their_parent(calm_trio: Cluster) -> None:
         calm_trio.run(1, "kill", "-9", parent, *map(str, list_children()))
 
 
-@pytest.mark.parametrize("by", ["clusternode_shutdown", "ssi stop"])
+@pytest.mark.parametrize("by", ["clusternode_shutdown", *slowly("ssi stop")])
 def test_a_node_that_leaves_is_emptied(calm_trio: Cluster, by: str) -> None:
     with burning(calm_trio, 3, 2, below="bash") as pids:
         if by == "ssi stop":

@@ -51,6 +51,7 @@ def test_a_crash_as_all_saw_it(trio: Cluster) -> None:
     assert rows(trio, "--since", "2100-01-01") == []
 
 
+@pytest.mark.slow
 def test_follows_until_interrupted(trio: Cluster) -> None:
     following = trio.ssi.person.start(
         ["ssi", "logs", "-c", str(trio.number), "-f", "-n", "0", "--json"],

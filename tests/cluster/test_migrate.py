@@ -13,6 +13,7 @@ import pytest
 from ssi.host.paths import TOP
 from ssi.node.migration import criu
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
+from support.marks import slowly
 from support.programs import install
 from support.terminal import PASSWORD, Terminal, attached
 from support.worker import working
@@ -330,7 +331,7 @@ print("ended", child.wait(), flush=True)
 """
 
 
-@pytest.mark.parametrize("end", ["kill", "crash"])
+@pytest.mark.parametrize("end", ["kill", *slowly("crash")])
 def test_a_process_that_moved_while_stopped_ends_without_continuing(trio, end):
     """The ghost stops before it connects to ssid, so ssid must wake the ghost for the end."""
     with working(trio, 1, "python3", "-c", STOPPED_AWAY) as parent:

@@ -160,7 +160,7 @@ def test_something_dies_and_it_talks_by_tcp(trio: Cluster, kind: str) -> None:
     check_moves(trio, kind, "connected")
 
 
-@pytest.mark.parametrize("kind", ["", "criu", "cut"], ids=KINDS)
+@pytest.mark.parametrize("kind", ["", *slowly("criu", "cut")], ids=KINDS)
 def test_something_dies_around_the_decision(trio: Cluster, kind: str) -> None:
     points = {"departure-dumped", "departure-committed", "arrival-ready"}
     cases = [case for case in list_cases(kind) if case.way == "on" and case.point in points]
@@ -284,7 +284,7 @@ DEATHS = [
 """Which node dies at a point of the daemon's there (of the source's, for the home), and what comes
 of the process. What ends with the node that it came from ends with its parent."""
 
-OFTEN = {("away", "departure-ready", SOURCE), ("home", "arrival-restoring", TARGET)}
+OFTEN = {("away", "departure-ready", SOURCE)}
 """`make check-slow` has the other deaths."""
 
 

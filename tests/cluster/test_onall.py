@@ -224,6 +224,7 @@ def test_who_is_killed_takes_his_commands_along(trio: Cluster) -> None:
     wait_until(lambda: not sleepers(trio), "all have ended", within_s=15)
 
 
+@pytest.mark.slow
 def test_the_caller_s_node_dies_and_takes_his_commands_along(trio: Cluster) -> None:
     process = start(trio, "onall", "--live", "-n", "2,3", "echo here; exec sleep 1000")
     wait_here(process, 2, 3)

@@ -412,6 +412,7 @@ def test_killed_daemons_lose_and_repeat_nothing(own: Cluster) -> None:
     own.run(1, "rm", "/var/tmp/counted")
 
 
+@pytest.mark.slow
 def test_a_killed_daemon_finds_what_runs(own: Cluster) -> None:
     script = "onnode 2 sleep 1000; echo status $? >/var/tmp/ended"
     own.run(1, "sh", "-c", 'setsid bash -c "$0" >/dev/null 2>&1 </dev/null &', script)

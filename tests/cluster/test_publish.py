@@ -75,6 +75,7 @@ def leads(port: int, at: str = "127.0.0.1") -> bool:
 
 
 @pytest.mark.skipif(not has_ipv6(), reason="passt needs a way out for IPv6: ip -6 route")
+@pytest.mark.slow
 def test_a_port_of_ipv6_leads_to_the_clusters_address_of_ipv6(ssi: Ssi) -> None:
     port = free_port()
     addresses = ("--address", ADDRESS, "--address", f"{NETWORK6}222")
@@ -93,6 +94,7 @@ def test_a_port_of_ipv6_leads_to_the_clusters_address_of_ipv6(ssi: Ssi) -> None:
         server.communicate()
 
 
+@pytest.mark.slow
 def test_connections_to_the_clusters_address_outlive_other_publications(ssi: Ssi) -> None:
     first, second, third = free_port(), free_port(), free_port()
     with started(ssi, 2, "--address", ADDRESS, "-p", f"{first}:81@cluster") as cluster:

@@ -20,6 +20,7 @@ def rings(cluster: Cluster) -> dict[int, list[int]]:
     return {node: state["ring"] for node, state in cluster.nodes().items()}
 
 
+@pytest.mark.slow
 def test_joiners_that_see_only_each_other_wait(ssi: Ssi) -> None:
     with started(ssi, 1) as cluster:
         number = str(cluster.number)
@@ -67,6 +68,7 @@ def test_of_two_one_lives(trio: Cluster) -> None:
     trio.run(1, "rm", "/root/split")
 
 
+@pytest.mark.slow
 def test_of_three_sides_one_lives(trio: Cluster) -> None:
     """All sides ask at once, and a loser is not dead yet when the next side is judged."""
     trio.ssi("net", "-c", str(trio.number), "partition", "1", "2", "3")
@@ -128,6 +130,7 @@ def keepers(ssi: Ssi, number: str) -> list[int]:
     return sorted(pid for pid, words in processes.items() if f"guard {number} " in words)
 
 
+@pytest.mark.slow
 def test_a_start_ends_the_nodes_that_killed_supervisors_have_left(ssi: Ssi) -> None:
     """Or two kernels would write to one root without knowing of each other."""
     number = str(ssi.json("start", "1", "--new", *ssi.images.options)["id"])

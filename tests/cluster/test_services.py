@@ -120,6 +120,7 @@ def test_access_control_lists(trio: Cluster) -> None:
     assert trio.run(2, *read) == "text\n"
 
 
+@pytest.mark.slow
 def test_what_is_removed_ends(trio: Cluster) -> None:
     trio.run(2, "apt-get", "-qq", "--yes", "purge", "webhook", "nginx", "nginx-common")
     wait_services(trio, webhook=[], nginx=[])

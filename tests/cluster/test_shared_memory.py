@@ -190,7 +190,7 @@ if __name__ == "__main__":
 """
 
 
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", ["fork", *slowly("spawn")])
 def test_workers_of_a_pool_move(trio: Cluster, method: str) -> None:
     trio.run(1, "sh", "-c", "cat >/root/pool.py", given=POOL.encode())
     begin = "import os, sys; os.execvp('python3', ['python3', '/root/pool.py', sys.argv[1]])"

@@ -53,6 +53,7 @@ def test_shutdown_takes_all_down(duo: Cluster) -> None:
     check_order(duo)
 
 
+@pytest.mark.slow
 def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
     boots = [duo.run(node, "cat", "/proc/sys/kernel/random/boot_id") for node in (1, 2)]
     duo.run(1, "touch", "/root/stays")
@@ -74,6 +75,7 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
         terminal.log_in()
 
 
+@pytest.mark.slow
 def test_a_planned_shutdown_can_be_cancelled(duo: Cluster) -> None:
     with attached(duo, 1) as terminal:
         terminal.log_in()
@@ -91,6 +93,7 @@ def test_a_planned_shutdown_can_be_cancelled(duo: Cluster) -> None:
     assert duo.run(1, "cluster") == "1-2\n"
 
 
+@pytest.mark.slow
 def test_ctrl_alt_del_does_what_inittab_says(duo: Cluster) -> None:
     duo.run(1, "sed", "-i", "s|^ca:.*|ca::ctrlaltdel:/sbin/poweroff|", "/etc/inittab.ssi")
     duo.run(1, "telinit", "q")

@@ -205,6 +205,7 @@ def test_a_ramdisk_that_is_corrupt(ssi: Ssi) -> None:
     assert "node" in start_with(ssi, ramdisk=put(folder, whole[: len(whole) // 2]))
 
 
+@pytest.mark.slow
 def test_a_root_that_is_corrupt(ssi: Ssi) -> None:
     root = ssi.images.root.parent / "odd-root"
     copy_disk(ssi.images.root, root)
