@@ -8,6 +8,8 @@ import contextlib
 import json
 import logging
 import os
+import re
+import signal
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -29,13 +31,14 @@ HEAD_START_S = 3.0
 async def _run(*argv: str, given: str = "", **environment: str) -> str:
     process = await asyncio.create_subprocess_exec(
         *argv, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE, env=os.environ | environment,
+        stderr=asyncio.subprocess.PIPE, env=os.environ | environment, start_new_session=True,
     )  # fmt: skip
     try:
         said, complaint = await process.communicate(given.encode())
     finally:
-        with contextlib.suppress(ProcessLookupError):
-            process.kill()
+        if process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # a child of sbd writes the message
     if process.returncode:
         raise SsiError(f"{argv[0]}: {' '.join(complaint.decode(errors='replace').split())}")
     return said.decode(errors="replace")
@@ -99,6 +102,29 @@ async def start_sbd(device: str, node: int) -> None:
     raise SsiError(f"sbd cannot watch {device}")
 
 
+async def is_poisoned(device: str, node: int) -> bool:
+    """Tell whether a node's slot on the disk says "off"; raises SsiError."""
+    slots = await _run("sbd", "-d", device, "list")
+    return any(slot.split()[1:3] == [f"node{node}", "off"] for slot in slots.splitlines())
+
+
+async def _poison(device: str, node: int) -> None:
+    """Return when "off" has been in a node's slot for longer than its watchdog allows.
+
+    `sbd message` waits and exits with 0 even if its write has failed, so only the slot counts.
+    """
+    found = re.search(r"\(msgwait\) *: (\d+)", await _run("sbd", "-d", device, "dump"))
+    if not found:
+        raise SsiError(f"sbd names no msgwait for {device}")
+    wait_s, write_s = int(found[1]), 1
+    while not await is_poisoned(device, node):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(write_s):
+                await _run("sbd", "-d", device, "message", f"node{node}", "off")
+        write_s = min(2 * write_s, wait_s)
+    await asyncio.sleep(wait_s)
+
+
 async def _insist(node: int, attempt: Callable[[], Awaitable[object]], after_s: float) -> None:
     await asyncio.sleep(after_s)
     while True:
@@ -121,7 +147,7 @@ async def fence(node: int, bmc: asyncio.Task[Bmc] | None, sbd: str | None) -> No
 
         ways.append(asyncio.create_task(_insist(node, switch, 0), name="the BMC"))
     if sbd:
-        poison = partial(_run, "sbd", "-d", sbd, "message", f"node{node}", "off")
+        poison = partial(_poison, sbd, node)
         after_s = HEAD_START_S if bmc else 0
         ways.append(asyncio.create_task(_insist(node, poison, after_s), name="sbd"))
     try:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import time
 
 from ssi.common.changes import Changes
@@ -21,6 +22,8 @@ logger = logging.getLogger(__name__)
 
 SOCKET = "/run/warden/fence"
 CHECK_S = 3.0
+SLOT_S = 2.0
+"""A fence waits at most so long for this node's slot: a BMC works without the disk."""
 
 
 class Fencing:
@@ -37,6 +40,7 @@ class Fencing:
         server = await asyncio.start_unix_server(self._answer, SOCKET)
         with contextlib.closing(server):
             async with asyncio.TaskGroup() as group:
+                group.create_task(self._watch_slot())
                 while True:
                     living = {report.boot: report for report in self._council.others.values()}
                     for boot in living.keys() - guards.keys():
@@ -44,6 +48,25 @@ class Fencing:
                     for boot in guards.keys() - living.keys():
                         guards.pop(boot).cancel()
                     await self._changes.wait()
+
+    async def _obey_slot(self) -> None:
+        """Raise SsiError if the other side has been first.
+
+        sbd syncs before it obeys, and waits for the root until the watchdog resets the machine.
+        """
+        is_fenced = False
+        with contextlib.suppress(SsiError, TimeoutError):
+            async with asyncio.timeout(SLOT_S):
+                if self._sbd:
+                    is_fenced = await agents.is_poisoned(self._sbd, self._council.own.node)
+        if is_fenced:
+            raise SsiError("another node has fenced this node")
+
+    async def _watch_slot(self) -> None:
+        while True:
+            await self._changes.wait_for(lambda: bool(self._council.list_victims(math.inf)))
+            await self._obey_slot()
+            await asyncio.sleep(SLOT_S)
 
     async def _guard(self, other: Report) -> None:
         def is_victim() -> bool:
@@ -54,6 +77,7 @@ class Fencing:
         checking = asyncio.create_task(_check_bmc(other.node, other.bmc)) if other.bmc else None
         try:
             await self._changes.wait_for(is_victim)
+            await self._obey_slot()
             logger.warning("node%d does not answer, and is fenced", other.node)
             await agents.fence(other.node, checking, self._sbd)
         finally:

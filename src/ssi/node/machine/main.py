@@ -75,7 +75,10 @@ async def _run() -> int:
     try:
         await warden.run()
     except* (OSError, SsiError) as errors:
-        logger.error("this node ends: %s", errors.exceptions[0])
+        cause: BaseException = errors
+        while isinstance(cause, BaseExceptionGroup):
+            cause = cause.exceptions[0]
+        logger.error("this node ends: %s", cause)
     return REBOOT if warden.going == "reboot" else POWER_OFF
 
 
