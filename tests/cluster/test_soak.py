@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""All features at once under seeded faults (tests/soak). `make soak` chooses the settings."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import traceback
+
+import pytest
+
+from soak import probes, report
+from soak.journal import Journal
+from soak.patience import FOR_EVER_S, Violation
+from soak.run import Run, Settings
+from support.clusters import started
+from support.tree import find_tool
+
+SETTINGS = Settings(
+    seed=int(os.environ.get("SOAK_SEED", "1")),
+    minutes=float(os.environ.get("SOAK_MINUTES", "1.5")),
+    disks=int(os.environ.get("SOAK_DISKS", "1")),
+)
+
+
+@pytest.fixture
+def cluster(ssi):
+    find_tool("passt", "passt")
+    with started(ssi, 3, "-m", "400", "--disks", str(SETTINGS.disks)) as cluster:
+        yield cluster
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(60 * SETTINGS.minutes + 3 * FOR_EVER_S)
+def test_soak(cluster):
+    with (cluster.logs / "soak-history").open("w") as file:
+        journal = Journal(file)
+        try:
+            with contextlib.closing(Run(cluster, SETTINGS, journal)) as run:
+                run.perform()
+        except Exception as error:
+            found = error.args if isinstance(error, Violation) else (traceback.format_exc(),)
+            lines = *report.explain(found, journal), *report.summarize(SETTINGS, journal)
+            with contextlib.suppress(OSError):  # the cluster may have ended
+                (cluster.logs / "soak-state").write_text("\n".join(probes.describe(cluster)))
+            raise pytest.fail.Exception("\n".join(lines), pytrace=False) from None
+        journal.say("\n".join(["no violation", *report.summarize(SETTINGS, journal)]))

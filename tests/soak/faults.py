@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The causes of faults. Each function returns when its fault has had its effect."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import time
+
+from soak import probes
+from soak.history import FAILED, NODES, OK, Operation
+from soak.patience import FOR_EVER_S, wait_for_none
+from soak.plan import Step
+from support.clusters import Cluster, run_in_ramdisk
+
+
+def cause(cluster: Cluster, step: Step) -> Operation | None:
+    """Cause a fault; return the outcome of a command that is itself under test."""
+    node = step.node
+    match step.kind:
+        case "crash":
+            cluster.crash(node)
+        case "stop":
+            return _stop(cluster, node)
+        case "ssid" | "porter":
+            _kill(cluster, node, step.kind)
+        case "pause":
+            _pause(cluster, node, 2 + 8 * step.strength)
+        case "partition":
+            change_network(cluster, "partition", str(node))
+            wait_for_none(lambda: [f"node{node}"] * (node in cluster.nodes()), "a split has ended")
+        case "loss":
+            other = NODES[node % len(NODES)]
+            change_network(cluster, "drop", str(node), str(other), f"{1 + 4 * step.strength:.0f}%")
+            time.sleep(10)
+        case "delay":
+            change_network(cluster, "delay", "all", f"{4 + 16 * step.strength:.0f}ms±3ms")
+            time.sleep(10)
+    return None
+
+
+def change_network(cluster: Cluster, *words: str) -> None:
+    cluster.ssi("net", "-c", str(cluster.number), *words)
+
+
+def _stop(cluster: Cluster, node: int) -> Operation:
+    began = time.time()
+    words = "stop", str(cluster.number), str(node), "--json", "-t", f"{FOR_EVER_S:.0f}"
+    done = cluster.ssi.try_(*words, within_s=2 * FOR_EVER_S)
+    has_left = done.status == 0 and not json.loads(done.out)["killed"]
+    if node in cluster.nodes():
+        cluster.crash(node)
+    return Operation("stop", "host", began, time.time(), OK if has_left else FAILED, str(done))
+
+
+def _kill(cluster: Cluster, node: int, daemon: str) -> None:
+    def find() -> list[int]:
+        return [one.pid for one in probes.measure(cluster, node) if one.daemon == daemon]
+
+    (pid,) = find()
+    run_in_ramdisk(cluster, node, f"kill -9 {pid}")
+    wait_for_none(lambda: [f"node{node}"] * (find() in ([], [pid])), f"a new {daemon} runs")
+
+
+def _pause(cluster: Cluster, node: int, for_s: float) -> None:
+    group = cluster.nodes()[node]["pid"]
+    os.killpg(group, signal.SIGSTOP)
+    try:
+        time.sleep(for_s)
+    finally:
+        if node in cluster.nodes():
+            os.killpg(group, signal.SIGCONT)

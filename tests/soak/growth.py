@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The checks of the daemons' sizes: pure functions, each of which yields its violations."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+
+from soak.admission import DEATHS, is_hit
+from soak.history import Fault, Sample, clock
+
+WARM_UP_KB = 40_000
+"""The most that a daemon may gain by loading modules and filling caches."""
+TREND_S = 20 * 60
+"""A daemon that has run for so long is warm after the first quarter."""
+TREND_KB = 500
+"""A leak raises the lowest size by more than this from each quarter to the next."""
+SPARE_DESCRIPTORS = 20
+"""Connections to other nodes, and devices, which a daemon opens at their first use and keeps."""
+
+
+def split_lives(samples: Iterable[Sample], faults: Sequence[Fault]) -> list[list[Sample]]:
+    """Return the samples of each process: a PID may repeat after a boot."""
+    lives: dict[tuple[int, str, int, int], list[Sample]] = {}
+    for one in samples:
+        boots = sum(
+            f.kind in DEATHS and f.node == one.node and f.began < one.moment for f in faults
+        )
+        lives.setdefault((one.node, one.daemon, boots, one.pid), []).append(one)
+    return list(lives.values())
+
+
+def check_restarts(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator[str]:
+    """A daemon is replaced only after it was killed, or its node."""
+    last: dict[tuple[int, str], Sample] = {}
+    for one in samples:
+        before = last.get((one.node, one.daemon), one)
+        kinds = DEATHS | {one.daemon}
+        struck = [fault for fault in faults if fault.began > before.moment]
+        if one.pid != before.pid and not is_hit(struck, kinds, 0, one.moment, [one.node]):
+            yield f"{one.daemon} of node{one.node} ended by itself before {clock(one.moment)}"
+        last[one.node, one.daemon] = one
+
+
+def check_memory(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator[str]:
+    """No daemon gains more than a warm-up takes, or gains steadily after its warm-up."""
+    for life in split_lives(samples, faults):
+        first, last = life[0], life[-1]
+        name = f"{first.daemon} of node{first.node}"
+        if last.kilobytes > first.kilobytes + WARM_UP_KB:
+            yield f"{name} has grown from {first.kilobytes} to {last.kilobytes} KB"
+        elif last.moment - first.moment >= TREND_S and len(life) >= 8:
+            cuts = itertools.pairwise(len(life) * quarter // 4 for quarter in (1, 2, 3, 4))
+            lows = [min(one.kilobytes for one in life[start:end]) for start, end in cuts]
+            if all(later > low + TREND_KB for low, later in itertools.pairwise(lows)):
+                yield f"{name} grows steadily: at least {lows} KB in the last three quarters"
+
+
+def check_descriptors(before: Iterable[Sample], after: Iterable[Sample]) -> Iterator[str]:
+    """An idle daemon has about as many descriptors after the run as before."""
+    had = {(one.node, one.daemon): one.descriptors for one in before}
+    for one in after:
+        if one.descriptors > (count := had[one.node, one.daemon]) + SPARE_DESCRIPTORS:
+            yield f"{one.daemon} of node{one.node} has {one.descriptors} descriptors, not {count}"

@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The soak test tells a leak from a warm-up, and a daemon's own end from a fault."""
+
+from __future__ import annotations
+
+import pytest
+
+from soak import growth
+from soak.history import Fault, Sample
+
+
+def sample(minute, kilobytes=24_000, pid=70, descriptors=55):
+    return Sample("ssid", 1, 60 * minute, pid, kilobytes, descriptors)
+
+
+@pytest.mark.parametrize(
+    ("size", "minutes", "count"),
+    [
+        pytest.param(lambda m: 24_000 + 100 * m, 40, 1, id="a slow leak"),
+        pytest.param(lambda m: 24_000 + 100 * m + 9000 * (m % 3), 40, 1, id="a leak below peaks"),
+        pytest.param(lambda m: 24_000 + 30_000 * m, 3, 1, id="a fast leak"),
+        pytest.param(lambda m: 24_000 + 1500 * min(m, 10), 40, 0, id="a warm-up"),
+        pytest.param(lambda m: 24_000 + 1500 * m, 10, 0, id="a warm-up under way"),
+        pytest.param(lambda m: 24_000 + 9000 * (m > 25), 40, 0, id="one step"),
+    ],
+)
+def test_memory(size, minutes, count):
+    samples = [sample(minute, size(minute)) for minute in range(minutes)]
+    assert len(list(growth.check_memory(samples, []))) == count
+
+
+def test_a_pid_that_repeats_after_a_boot_is_another_process():
+    samples = [sample(0), sample(1), sample(3)]
+    assert growth.split_lives(samples, [Fault("crash", 1, 100, 120)]) == [samples[:2], samples[2:]]
+
+
+@pytest.mark.parametrize(
+    ("fault", "count"),
+    [
+        (Fault("ssid", 1, 70, 80), 0), (Fault("crash", 1, 70, 80), 0),
+        (Fault("ssid", 2, 70, 80), 1),
+        (Fault("porter", 1, 70, 80), 1), (Fault("ssid", 1, 50, 60), 1),
+    ],
+)  # fmt: skip
+def test_a_new_daemon_needs_its_own_fault(fault, count):
+    assert len(list(growth.check_restarts([sample(1), sample(2, pid=71)], [fault]))) == count
+
+
+@pytest.mark.parametrize(("descriptors", "count"), [(65, 0), (90, 1)])
+def test_descriptors(descriptors, count):
+    after = [sample(9, descriptors=descriptors)]
+    assert len(list(growth.check_descriptors([sample(0)], after))) == count
