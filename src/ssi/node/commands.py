@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import signal
 
 from ssi.common import packets
@@ -16,6 +17,8 @@ from ssi.node.launcher import LEADS, STAYS, Launcher, Program
 from ssi.node.root import USERLAND, is_mounted
 from ssi.node.stdio import Streams, make_pipes, make_terminal
 from ssi.node.streamline import StreamLine
+
+logger = logging.getLogger(__name__)
 
 ENVIRONMENT = {
     "HOME": "/root",
@@ -134,6 +137,9 @@ class Commands:
             why = str(error)
         except OSError as error:
             status, why = 127, f"{argv[0]}: {error.strerror}"
+        except Exception:
+            logger.exception("command %s", argv[:1])
+            why = "an error in the node daemon; see `ssi logs`"
         running.streams = None
         if self._running.pop(running.number, None):
             self._end(running.number, status, why, taken=running.command.taken)

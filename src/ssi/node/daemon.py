@@ -4,8 +4,9 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
-from ssi.node import daemonlogs, features, kernellog, nodefiles, standstill, withdrawal
+from ssi.node import daemonlogs, features, health, kernellog, nodefiles, standstill, withdrawal
 from ssi.node.address.service import ClusterAddress
 from ssi.node.applets.api import Api
 from ssi.node.applets.fastnode import Fastnode
@@ -27,6 +28,7 @@ from ssi.node.command import forget_orphans
 from ssi.node.commands import Commands
 from ssi.node.console import Console
 from ssi.node.corosync import Corosync
+from ssi.node.health import keep_running
 from ssi.node.hostline import HostLine, open_line
 from ssi.node.hostlog import HostLog
 from ssi.node.ics.ics import Ics
@@ -68,7 +70,7 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
     host.say("hello", node=settings.node, restarted=restarted, boot=boot_id)
     rootlog = RootLog(begin=not restarted)
     log.open([HostLog(host), rootlog])
-    async with asyncio.TaskGroup() as group:
+    async with health.logging_end(host), asyncio.TaskGroup() as group:
         members = Members(settings.node, host, corosync)
         # Without corosync this node is not a member.
         members.on_gone = lambda: give_up(host, "corosync has ended")
@@ -113,8 +115,10 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
             async with asyncio.TaskGroup() as services:
                 if await boot.run(lambda: space.open(services)):
                     for service in (
-                        forget_orphans(launcher), rootlog.run(), nodefiles.tidy(cluster),
-                        proc.run(), shared.run(), leveller.run(), address.run(),
+                        forget_orphans(launcher), keep_running("the root's log", rootlog.run),
+                        keep_running("tidying", partial(nodefiles.tidy, cluster)),
+                        proc.run(), shared.run(), keep_running("the leveller", leveller.run),
+                        keep_running("the cluster address", address.run),
                     ):  # fmt: skip
                         services.create_task(service)
                     group.create_task(init.run())
@@ -129,9 +133,10 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
                 power_off()  # a machine's warden first tells the other machines
 
         for service in (
-            daemonlogs.follow(log, at_end=restarted), kernellog.follow(log, at_end=restarted),
-            standstill.watch(), withdrawal.watch(host), host.listen(), cluster.run(), ics.run(),
-            Clocks(cluster, ics).run(), local.run(), disk.run(),
+            keep_running("the daemons' log", partial(daemonlogs.follow, log, at_end=restarted)),
+            kernellog.follow(log, at_end=restarted), health.beat(host),
+            standstill.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
+            ics.run(), keep_running("the clock", Clocks(cluster, ics).run), local.run(), disk.run(),
         ):  # fmt: skip
             group.create_task(service)
         opening = group.create_task(open_node())

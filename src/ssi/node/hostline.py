@@ -11,8 +11,9 @@ import asyncio
 import logging
 import os
 import termios
+import threading
 import tty
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from ssi.common.errors import ProtocolError
 from ssi.common.line import Line
@@ -56,6 +57,7 @@ class HostLine:
     def __init__(self, line: Line) -> None:
         self._line = line
         self._hearers: dict[str, Hearer] = {}
+        self._writing = threading.Lock()
 
     def hear(self, kind: str, hearer: Hearer) -> None:
         """Call `hearer` with each message of `kind`. `hearer` must not block."""
@@ -63,15 +65,18 @@ class HostLine:
 
     def say(self, kind: str, **fields: object) -> None:
         """Send the host a small message."""
-        self._line.post({"is": kind, **fields})
+        with self._writing:
+            self._line.post({"is": kind, **fields})
+
+    def say_from_thread(self, kind: str, **fields: object) -> None:
+        """Send a message while the event loop stands still; drop it if earlier bytes wait."""
+        with self._writing:
+            if not self._line.waiting():
+                self._line.post({"is": kind, **fields})
 
     def waiting(self) -> int:
         """Return how many bytes wait for the line."""
         return self._line.waiting()
-
-    async def stream(self, message: Mapping[str, object]) -> None:
-        """Send the host a large message, as fast as the line allows."""
-        await self._line.send(message)
 
     async def listen(self) -> None:
         """Dispatch messages until cancelled. A bad message is refused and logged."""

@@ -1,43 +1,71 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""If ssid hangs, faulthandler prints each thread's traceback on the node's console.
+"""If ssid's event loop stands still, a thread reports where: to the host, later on the console.
 
-A log would not do: a hung ssid forwards no log lines. The usual reason is a call that waits for the
-root in the event loop's thread.
+The node's log would not do: the loop forwards its lines. The usual reasons are a long computation,
+and a call that waits for the root in the loop's thread.
 """
 
 from __future__ import annotations
 
 import asyncio
 import faulthandler
+import functools
 import os
 import queue
+import sys
 import threading
+import traceback
+from collections.abc import Callable
+
+from ssi.common.logline import now_us
+from ssi.node.hostline import HostLine
+from ssi.node.logs import NodeLog
 
 CONSOLE = "/dev/console"
-STILL_S = 20.0
+TURN_S = 2.0
+LOG_AFTER = 4
+CONSOLE_AFTER = 10
+"""Missed turns. They are counted, not timed: a pause of the whole node is one missed turn."""
+
+FRAMES = 12
 
 
-def _look(console: int, turns: queue.SimpleQueue[bool], within_s: float) -> None:
-    # Not dump_traceback_later: that reads frames without the GIL and can crash a loop that resumes.
+def _look(
+    console: int, turns: queue.SimpleQueue[bool], turn_s: float, tell: Callable[[str], None]
+) -> None:
+    missed = 0
     while True:
         try:
-            if not turns.get(timeout=within_s):
-                break
+            if not turns.get(timeout=turn_s):
+                return
+            missed = 0
         except queue.Empty:
+            missed += 1
+        if missed == LOG_AFTER:
+            frame = sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
+            stack = "".join(traceback.format_stack(frame, FRAMES))
+            tell(f"ERROR {__name__}: the event loop has stood still for {missed * turn_s:.0f} s at"
+                 f"\n{stack}")  # fmt: skip
+        elif missed == CONSOLE_AFTER:
+            # Not dump_traceback_later: that reads frames without the GIL, and can crash a loop
+            # that resumes.
             faulthandler.dump_traceback(console)
-            if not turns.get():
-                break
 
 
-async def watch(path: str = CONSOLE, within_s: float = STILL_S) -> None:
-    """Print the tracebacks whenever the loop has not turned for `within_s`; until cancelled."""
+def _tell_host(host: HostLine, log: NodeLog, text: str) -> None:
+    host.say_from_thread("log", time=now_us(), view=log.format_line.view, source="ssid", text=text)
+
+
+async def watch(host: HostLine, log: NodeLog, path: str = CONSOLE, turn_s: float = TURN_S) -> None:
+    """Report whenever the loop misses several turns of `turn_s`; until cancelled."""
     console = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC)
     turns: queue.SimpleQueue[bool] = queue.SimpleQueue()
-    thread = threading.Thread(target=_look, args=(console, turns, within_s), daemon=True)
+    tell = functools.partial(_tell_host, host, log)
+    thread = threading.Thread(target=_look, args=(console, turns, turn_s, tell), daemon=True)
     thread.start()
     try:
         while True:
-            await asyncio.sleep(within_s / 4)
+            await asyncio.sleep(turn_s)
             turns.put(True)
     finally:
         turns.put(False)

@@ -4,30 +4,42 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from pathlib import Path
 
+from ssi.common.line import Line
+from ssi.node.hostline import HostLine
+from ssi.node.logs import NodeLog
 from ssi.node.standstill import watch
 
-WITHIN_S = 0.2
+TURN_S = 0.05
 
 
-def stand_still(for_s: float) -> None:
-    """Block the event loop."""
-    time.sleep(for_s)
+def stand_still(console: Path) -> None:
+    """Block the event loop until the console has the tracebacks."""
+    deadline = time.monotonic() + 30
+    while "in stand_still" not in console.read_text():
+        assert time.monotonic() < deadline
+        time.sleep(TURN_S)
 
 
-def test_it_says_what_it_does(tmp_path: Path) -> None:
-    said = tmp_path / "console"
-    said.touch()
+def test_it_tells_host_and_console_where_while_it_stands(tmp_path: Path) -> None:
+    console = tmp_path / "console"
+    console.touch()
+    hosts, nodes = socket.socketpair()
 
-    async def run(still_s: float) -> None:
-        watching = asyncio.ensure_future(watch(str(said), WITHIN_S))
-        await asyncio.sleep(WITHIN_S / 10)
-        stand_still(still_s)
+    async def run() -> bytes:
+        line = Line(*await asyncio.open_connection(sock=nodes))
+        log = NodeLog(1, tmp_path / "log")
+        watching = asyncio.ensure_future(watch(HostLine(line), log, str(console), TURN_S))
+        await asyncio.sleep(2 * TURN_S)
+        assert not console.read_text()
+        stand_still(console)
         watching.cancel()
+        said = hosts.recv(65536, socket.MSG_DONTWAIT)
+        hosts.close()
+        await line.close()
+        return said
 
-    asyncio.run(run(0))
-    assert not said.read_text()
-    asyncio.run(run(4 * WITHIN_S))
-    assert "in stand_still" in said.read_text()
+    assert b"in stand_still" in asyncio.run(run())

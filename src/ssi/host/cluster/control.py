@@ -33,6 +33,8 @@ Answer = dict[str, Any]
 BEGIN_S = 10.0
 """The supervisor ends unless the start request arrives within this time."""
 
+LOOK_S = 2.0
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Client:
@@ -187,7 +189,7 @@ class Control:
         return {
             "id": self._supervisor.spec.id,
             "started": self._started,
-            "nodes": [{**m.row(), "trouble": m.trouble or room} for _, m in members],
+            "nodes": [{**m.row(), "trouble": m.explain_trouble() or room} for _, m in members],
             "published": self._supervisor.list_published(),
             "lost": [loss.row() for _, loss in sorted(self._supervisor.losses.items())],
         }
@@ -203,16 +205,20 @@ class Control:
         told = None
         while True:
             if (facts := self._list_facts()) == told:
-                await self._supervisor.changes.wait()
+                # No event marks that a daemon has been silent for too long.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_S):
+                        await self._supervisor.changes.wait()
             else:
                 await line.send(told := facts)
 
     def _list_facts(self) -> Message:
         members, faults = self._supervisor.members, self._supervisor.faults
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
+        troubles = {node: member.explain_trouble() for node, member in members.items()}
         return {
             "phases": {node: member.phase for node, member in members.items()},
-            "troubles": lost | {node: one.trouble for node, one in members.items() if one.trouble},
+            "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
             "faults": [] if faults == Faults() else render_faults(faults),
         }
 

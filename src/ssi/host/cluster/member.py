@@ -5,9 +5,11 @@ from __future__ import annotations
 
 import dataclasses
 import signal
+import time
 from pathlib import Path
 from typing import Any
 
+from ssi.host.cluster.health import Health
 from ssi.host.uml.node import VirtualNode
 
 PHASES = ("booting", "init", "ring", "locks", "mounted", "ready", "stopping", "leaving",
@@ -15,6 +17,14 @@ PHASES = ("booting", "init", "ring", "locks", "mounted", "ready", "stopping", "l
 """The phases that a node reports, in order; ready: member, root mounted, userland entered."""
 
 TAIL = 6
+
+NO_MEMORY = "the node has run out of memory; give nodes more with `ssi start -m`"
+CAUSES = {
+    "System is deadlocked on memory": NO_MEMORY,
+    "Out of memory": NO_MEMORY,
+    "Kernel mode signal 7": "the host had no memory left for the node; see `ssi doctor`",
+}
+"""The beginnings of panic messages, and their causes."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -26,6 +36,8 @@ class Member:
     boot: str = ""
     """The ID of this boot, as the node reports it."""
     trouble: str = ""
+    """Why the node cannot continue without an administrator."""
+    health: Health = dataclasses.field(default_factory=Health)
     ring: tuple[int, ...] = ()
     quorate: bool = False
     view: int = 0
@@ -52,7 +64,7 @@ class Member:
         if self.why:
             return self.why
         if self.virtual.panic:
-            return f"its kernel panicked: {self.virtual.panic}"
+            return f"its kernel panicked: {explain_panic(self.virtual.panic)}"
         if status < 0:
             name = signal.Signals(-status).name
             memory = ", perhaps as the host had no memory left" if name == "SIGKILL" else ""
@@ -61,14 +73,24 @@ class Member:
             return f"its kernel ended with status {status}: {read_tail(uml_log)}"
         return "the node has switched itself off"
 
+    def explain_trouble(self) -> str:
+        """Return what is wrong with the living node, or an empty string."""
+        ailing = self.health.explain(time.monotonic())
+        return self.trouble or (ailing and f"{ailing}; see `ssi logs {self.number}`")
+
     def row(self) -> dict[str, Any]:
         """Return the node's state for `ssi ls -v` and --json."""
         return {
             "node": self.number, "state": self.phase, "ring": list(self.ring),
             "quorate": self.quorate, "view": self.view, "members": list(self.view_members),
-            "init_node": self.init_node or None, "trouble": self.trouble,
+            "init_node": self.init_node or None, "trouble": self.explain_trouble(),
             "pid": self.virtual.process.group,
         }  # fmt: skip
+
+
+def explain_panic(text: str) -> str:
+    """Return a kernel's panic message, with the cause if the message does not name it."""
+    return next((f"{text}: {why}" for start, why in CAUSES.items() if text.startswith(start)), text)
 
 
 def read_tail(path: Path) -> str:

@@ -22,7 +22,7 @@ from ssi.common.wire import Message, get_flag, get_int, get_ints, get_text, get_
 from ssi.host.cluster.fencing import Fencing
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
-from ssi.host.cluster.member import PHASES, Member, read_tail
+from ssi.host.cluster.member import PHASES, Member, explain_panic, read_tail
 from ssi.host.cluster.processors import Processors
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.cluster.room import explain_room
@@ -92,7 +92,7 @@ class Supervisor:
             "member": self._hear_member, "going": self._hear_going,
             "trouble": self._hear_trouble, "dying": self._hear_dying,
             "no-journal": self._hear_no_journal, "journals": self._hear_journals,
-            "director": self._hear_director,
+            "director": self._hear_director, "health": self._hear_health,
         }  # fmt: skip
 
     async def open_address(self) -> None:
@@ -174,7 +174,8 @@ class Supervisor:
 
     def _check_up(self, member: Member, within_s: float) -> None:
         node = member.number
-        said = member.why or member.virtual.panic or read_tail(self.place.console_log(node))
+        said = member.why or explain_panic(member.virtual.panic)
+        said = said or read_tail(self.place.console_log(node))
         said = said or read_tail(self.place.uml_log(node))
         logs = f"the node's logs are {self.place.logs}/node{node}.*"
         if self.members.get(node) is not member:
@@ -419,6 +420,7 @@ class Supervisor:
         member.virtual.line.post({"is": "key", "key": self._key})
         if get_flag(message, "restarted"):
             logger.warning("node%d: its daemon was restarted", member.number)
+            member.health.note_restart(time.monotonic())
             for lose in self.on_loss:
                 lose(member.number)
             for order in self._arbiter.standing_orders(member.number):
@@ -469,6 +471,9 @@ class Supervisor:
             # The node is stuck, and in a reboot the other nodes wait for its end.
             self._group.create_task(self.crash([member.number]))
         self.changes.tell()
+
+    def _hear_health(self, member: Member, message: Message) -> None:
+        member.health.hear(get_texts(message, "failures"), time.monotonic())
 
     def _hear_dying(self, member: Member, message: Message) -> None:
         """Kill a node that reports a fatal error, so that other nodes need not wait for its end."""

@@ -26,6 +26,7 @@ from ssi.node.cluster import Cluster
 from ssi.node.connections import moving
 from ssi.node.connections.connection import Connection
 from ssi.node.connections.connections import Connections
+from ssi.node.health import keep_running
 from ssi.node.hostline import HostLine
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
@@ -110,7 +111,7 @@ class ClusterAddress:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._tell_ports(sockets))
                 group.create_task(self._follow())
-                group.create_task(follow_conf(self._cluster))
+                group.create_task(keep_running("cvip.conf", lambda: follow_conf(self._cluster)))
 
     @contextlib.contextmanager
     def _alone(self, address: str) -> Iterator[None]:

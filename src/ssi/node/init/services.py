@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 
 from ssi.node.cluster import Cluster
+from ssi.node.health import keep_running
 from ssi.node.init.ctrlaltdel import CtrlAltDel
 from ssi.node.init.events import Events
 from ssi.node.init.executor import Executor
@@ -32,10 +33,10 @@ class InitServices:
     async def run(self) -> None:
         """Serve until cancelled; running jobs survive the cancellation."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(begin(self._cluster))
+            group.create_task(keep_running("inittab.ssi", lambda: begin(self._cluster)))
             group.create_task(self.executor.run())
-            group.create_task(self._events.run())
-            group.create_task(self._keys.run())
+            group.create_task(keep_running("rc.nodeup and rc.nodedown", self._events.run))
+            group.create_task(keep_running("ctrl-alt-del", self._keys.run))
             group.create_task(self._keepalive.run())
 
     async def close(self) -> None:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 
 from ssi.node.cluster import Cluster
+from ssi.node.health import keep_running
 from ssi.node.keepalive.decider import Decider, FindProcess
 from ssi.node.keepalive.keeper import Keeper
 from ssi.node.keepalive.record import Record
@@ -25,4 +26,4 @@ class KeepaliveService:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.keeper.run())
             group.create_task(self._decider.run())
-            group.create_task(self._record.run())
+            group.create_task(keep_running("keepalive's record", self._record.run))

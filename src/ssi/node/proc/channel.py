@@ -59,13 +59,17 @@ def answer_by(answers: Mapping[int, Answer]) -> Answer:
 class Channel:
     """A mounted file system's descriptor."""
 
-    def __init__(self, fd: int, name: str = "/proc", *, restarted: bool = False) -> None:
+    def __init__(
+        self, fd: int, name: str = "/proc", *, restarted: bool = False,
+        on_init: Callable[[], None] = lambda: None,
+    ) -> None:  # fmt: skip
         """Take ownership of `fd`, which was an earlier ssid's if `restarted`.
 
-        `name` is for the log.
+        `name` is for the log. `on_init` is called when the kernel's first request is answered.
         """
         self.restarted = restarted
         self._name = name
+        self._on_init = on_init
         os.set_blocking(fd, False)
         self._fd = fd
         self._answer: Answer | None = None
@@ -85,7 +89,11 @@ class Channel:
         self._answer = answer
         if self.restarted:
             # Have the kernel repeat the requests that the previous ssid left unanswered.
-            await self.notify([fuse.pack_notice(fuse.NOTIFY_RESEND)])
+            try:
+                await self.notify([fuse.pack_notice(fuse.NOTIFY_RESEND)])
+            except OSError as error:
+                if error.errno != errno.EINVAL:  # unmounted meanwhile, as the first read will tell
+                    raise
         loop = asyncio.get_running_loop()
         loop.add_reader(self._fd, self._take)
         try:
@@ -131,6 +139,7 @@ class Channel:
         if request.op == Op.INIT:
             # All later requests wait for this answer.
             self._reply(fuse.pack_reply(request.unique, fuse.pack_init(request.body)))
+            self._on_init()
             return
         task = asyncio.get_running_loop().create_task(self._attend(request))
         self._tasks.add(task)

@@ -58,7 +58,7 @@ async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
         os.close(mounted)
         return Channel(kept, mount.path, restarted=True)
     if kept is not None:
-        os.close(kept)  # the previous ssid was killed before the mount, or right after
+        os.close(kept)  # the previous ssid was killed before the mount was complete
     fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
     launcher.keep(mount.key, fd)
     try:
@@ -66,8 +66,8 @@ async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
     except SsiError as error:
         logger.error("%s stays this node's own: %s", mount.path, error)
         return None
-    launcher.keep(sign, fd)
-    return Channel(fd, mount.path)
+    # Before the answer to INIT a later ssid could not take over: the kernel repeats no request.
+    return Channel(fd, mount.path, on_init=lambda: launcher.keep(sign, fd))
 
 
 async def _mount_by_thread(mount: Mount, fd: int) -> None:

@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The health of a node's daemon, judged from its messages and from their absence."""
+
+from __future__ import annotations
+
+import collections
+from collections.abc import Sequence
+
+from ssi.common.textfile import make_printable
+
+SILENT_S = 12.0
+"""ssid reports every two seconds, and has logged by then where it stands still."""
+
+RESTARTS = 2
+RESTARTS_S = 60.0
+"""A single restart harms nothing, and is no trouble."""
+
+
+class Health:
+    """What the host has heard of one node's ssid."""
+
+    def __init__(self) -> None:
+        self._heard_s: float | None = None
+        """None before the first report; a ramdisk of an older version sends no reports."""
+        self._failures: list[str] = []
+        self._restarts_s: collections.deque[float] = collections.deque(maxlen=100)
+
+    def hear(self, failures: Sequence[str], now_s: float) -> None:
+        """Note a report, which lists the daemon's failing services."""
+        self._heard_s = now_s
+        self._failures = [make_printable(failure[:200]) for failure in failures[:5]]
+
+    def note_restart(self, now_s: float) -> None:
+        """Note that the daemon has ended and was started again."""
+        self._restarts_s.append(now_s)
+
+    def explain(self, now_s: float) -> str:
+        """Return what is wrong with the daemon, or an empty string."""
+        found = []
+        if self._heard_s is not None and now_s - self._heard_s > SILENT_S:
+            found.append(f"ssid has not answered for {now_s - self._heard_s:.0f} s")
+        restarts = sum(now_s - at_s < RESTARTS_S for at_s in self._restarts_s)
+        if restarts >= RESTARTS:
+            found.append(f"ssid was restarted {restarts} times in the last minute")
+        return "; ".join((*found, *self._failures))
