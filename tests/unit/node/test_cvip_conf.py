@@ -3,7 +3,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from ssi.common.errors import ProtocolError
 from ssi.node.address.conf import parse_conf
@@ -36,6 +40,10 @@ OPENSSI = f"""\
 """
 
 
+SERVER = "<real_server_node>{}</real_server_node>"
+TWO = "<node_num>2</node_num>"
+
+
 def cvip(address: str, more: str = "") -> str:
     return f"<cvip><ip_addr>{address}</ip_addr>{more}</cvip>\n"
 
@@ -57,9 +65,17 @@ def test_reads_what_openssi_had() -> None:
             cvip(THIRD, "<real_server_node><node_num>0</node_num></real_server_node>"),
             "line 2: '0' is not",
         ),
-        ("192.168.50.204\n", "line 2: '192.168.50.204' is in no <cvip>"),
-        ("<routing>NAT</routing>\n", "line 2: routing is DR here, not NAT"),
+        ("192.168.50.204\n", "line 2: '192.168.50.204' means nothing outside a <cvip>"),
+        ("<routing>NAT</routing>\n", "line 2: routing is DR here, not 'NAT'"),
         ("\udcff\n", "line 2: "),
+        (cvip(THIRD, "<real_server>2</real_server>"), "line 2: <real_server> means nothing in"),
+        (cvip(THIRD, "\n<node_num>2</node_num>"), "line 3: <node_num> means nothing in <cvip>"),
+        (cvip(THIRD, SERVER.format("2")), "line 2: '2' means nothing in <real_server_node>"),
+        (cvip(THIRD, SERVER.format("")), "line 2: a <real_server_node> without a <node_num>"),
+        (cvip(THIRD, f"<real_server_node>{TWO}"), "line 2: <real_server_node> has no end tag"),
+        (cvip(THIRD, SERVER.format("<node_num>2")), "line 2: <node_num> has no end tag"),
+        (cvip(FIRST), f"line 2: {FIRST} is listed again"),
+        ("<cvipp></cvipp>\n", "line 2: <cvipp> means nothing outside a <cvip>"),
     ],
 )
 def test_a_wrong_line_does_no_harm_to_the_others(wrong: str, fault: str) -> None:
@@ -67,6 +83,37 @@ def test_a_wrong_line_does_no_harm_to_the_others(wrong: str, fault: str) -> None
     assert found.listed == (Listed(FIRST), Listed(SECOND))
     assert len(found.faults) == 1
     assert found.faults[0].startswith(fault)
+
+
+@pytest.mark.parametrize(
+    "servers",
+    [f"<Real_Server_Node>{TWO}</Real_Server_Node>", f"<real_server_node >{TWO}</real_server_node>",
+     SERVER.format(TWO.upper()), SERVER.format(f"{TWO}\n# <node_num>3</node_num>\n")],
+)  # fmt: skip
+def test_case_blanks_and_comments_mean_what_was_intended(servers: str) -> None:
+    assert parse_conf(f"# {cvip(SECOND)}{cvip(FIRST, servers)}") == Addresses(
+        (Listed(FIRST, (2,)),)
+    )
+
+
+@pytest.mark.parametrize(
+    ("more", "fault"),
+    [(f"<ip_addr>{SECOND}</ip_addr>", "a second <ip_addr>"), ("<note>shop</note>", "<note> means"),
+     ("<routing>NAT</routing>", "routing is DR"), ("</gateway>", "'</gateway>' means")],
+)  # fmt: skip
+def test_a_fault_that_names_no_node_leaves_the_address_in_force(more: str, fault: str) -> None:
+    found = parse_conf(cvip(FIRST, f"\n{more}"))
+    assert found.listed == (Listed(FIRST),)
+    assert [line[: len(fault) + 8] for line in found.faults] == [f"line 2: {fault}"]
+
+
+@given(st.lists(st.sampled_from([*re.split("(?=<)", OPENSSI), "#", "<", "<a/>", "2"])).map("".join))
+def test_any_text_is_read(text: str) -> None:
+    assert {one.address for one in parse_conf(text).listed} <= {FIRST, SECOND, "192.168.50.209"}
+
+
+def test_deep_nesting_is_a_fault() -> None:
+    assert parse_conf("".join(f"<a{number}>" for number in range(5000))).faults
 
 
 def test_there_are_not_too_many() -> None:

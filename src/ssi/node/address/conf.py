@@ -5,20 +5,24 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import errno
 import logging
-import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import TypeVar
 
 from ssi.common.addresses import parse_cluster_address
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import decode_text
+from ssi.node.address.elements import CHILDREN, TEXT, Element, parse_elements
 from ssi.node.cluster import Cluster
 from ssi.node.root import SYSROOT
 from ssi.node.state.addresses import MAX_LISTED, Addresses, Listed
 
 logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 FILE = "etc/cvip.conf"
 LIMIT = 64 * 1024
@@ -28,66 +32,98 @@ LOOK_S = 1.0
 
 MAX_FAULTS = 10
 
-_COMMENT = re.compile(r"<!--.*?-->|<\?.*?\?>", re.DOTALL)
-_CVIP = re.compile(r"<cvip>(.*?)(?:</cvip>|(?=<cvip>)|\Z)", re.DOTALL)
-_ADDRESS = re.compile(r"<ip_addr>\s*([^<]*?)\s*</ip_addr>")
-_SERVER = re.compile(r"<real_server_node>(.*?)</real_server_node>", re.DOTALL)
-_NODE = re.compile(r"<node_num>\s*([^<]*?)\s*</node_num>")
-_ROUTING = re.compile(r"<routing>\s*([^<]*?)\s*</routing>")
-_AROUND = re.compile(r"</?cvips>|<routing>[^<]*</routing>")
+Fault = tuple[int, str]
+"""A line's number, and what is wrong there."""
 
 
-def _blank(text: str) -> str:
-    """Return as many lines with nothing in them."""
-    return re.sub(r"\S", " ", text)
+class _WrongEntry(UsageError):
+    """A fault for which a whole <cvip> is left out."""
+
+    def __init__(self, line: int, text: str) -> None:
+        super().__init__(text)
+        self.line = line
 
 
-def _read_cvip(text: str) -> Listed:
-    """Return the address that the inside of a <cvip> is about, or raise UsageError."""
-    found = _ADDRESS.search(text)
-    if not found:
-        raise UsageError("a <cvip> without an <ip_addr>")
-    nodes = {parse_node(node) for one in _SERVER.findall(text) for node in _NODE.findall(one)}
-    return Listed(parse_cluster_address(found[1]), tuple(sorted(nodes)))
+def _find_faults(parent: Element) -> Iterator[tuple[Element, str]]:
+    """Yield the elements below `parent` that break the format, except those inside a <cvip>."""
+    known = CHILDREN.get(parent.name, (TEXT,))
+    place = f"in <{parent.name}>" if parent.name not in {"", "cvips"} else "outside a <cvip>"
+    for child in parent.children:
+        if child.name == TEXT and TEXT not in known:
+            yield child, f"{child.text!r:.40} means nothing {place}"
+        elif child.name not in known:
+            names = ", ".join(f"<{name}>" for name in known if name != TEXT) or "only a value"
+            yield child, f"<{child.name}> means nothing {place} (known: {names})"
+        elif child.name != "cvip":
+            if not child.ended:
+                yield child, f"<{child.name}> has no end tag"
+            elif child.name == "routing" and child.value != "DR":
+                yield child, f"routing is DR here, not {child.value!r:.20}"
+            yield from _find_faults(child)
+
+
+def _parse(element: Element, parse: Callable[[str], T]) -> T:
+    try:
+        return parse(element.value)
+    except UsageError as error:
+        hint = f" ({error.hint})" if error.hint else ""
+        raise _WrongEntry(element.line, f"{error}{hint}") from error
+
+
+def _read_cvip(cvip: Element) -> tuple[Listed, list[Fault]]:
+    """Return a <cvip>'s address and its lesser faults, or raise _WrongEntry."""
+    addresses = [element for element in cvip.find("ip_addr") if element.ended]
+    if not addresses:
+        raise _WrongEntry(cvip.line, "a <cvip> without an <ip_addr>…</ip_addr>")
+    address = _parse(addresses[0], parse_cluster_address)
+    faults = [(one.line, "a second <ip_addr> needs a <cvip> of its own") for one in addresses[1:]]
+    if not cvip.ended:
+        faults.append((cvip.line, "<cvip> has no end tag"))
+    for element, fault in _find_faults(cvip):
+        # A misspelled choice of nodes must not become the default, which is all nodes.
+        if any(inner.text.isdigit() for inner in element.walk()):
+            raise _WrongEntry(element.line, f"{fault}; {address} is left out")
+        faults.append((element.line, fault))
+    nodes = set()
+    for server in cvip.find("real_server_node"):
+        if not server.find("node_num"):
+            fault = f"a <real_server_node> without a <node_num>; {address} is left out"
+            raise _WrongEntry(server.line, fault)
+        nodes |= {_parse(number, parse_node) for number in server.find("node_num")}
+    return Listed(address, tuple(sorted(nodes))), faults
 
 
 def parse_conf(text: str) -> Addresses:
     """Return the addresses that `text` lists; a wrong entry does no harm to the other entries."""
-    text = _COMMENT.sub(lambda found: _blank(found[0]), text)
+    top = parse_elements(text)
     listed: dict[str, Listed] = {}
-    faults: list[tuple[int, str]] = []
-    for found in _CVIP.finditer(text):
-        place = _ADDRESS.search(text, found.start(), found.end()) or found
+    faults = [(element.line, fault) for element, fault in _find_faults(top)]
+    for cvip in (element for element in top.walk() if element.name == "cvip"):
         try:
-            one = _read_cvip(found[1])
-            if len({*listed, one.address}) > MAX_LISTED:
-                raise UsageError(f"{one.address} is one more than {MAX_LISTED} addresses")
-        except UsageError as error:
-            hint = f" ({error.hint})" if error.hint else ""
-            faults.append((place.start(), f"{error}{hint}"))
-        else:
-            listed[one.address] = one
-    faults += _find_other_faults(text)
-    lines = [f"line {text.count(chr(10), 0, at) + 1}: {fault}" for at, fault in sorted(faults)]
+            one, lesser = _read_cvip(cvip)
+        except _WrongEntry as error:
+            faults.append((error.line, str(error)))
+            continue
+        faults += lesser
+        if one.address in listed:
+            faults.append((cvip.line, f"{one.address} is listed again; only this <cvip> counts"))
+        elif len(listed) == MAX_LISTED:
+            faults.append((cvip.line, f"{one.address} is one more than {MAX_LISTED} addresses"))
+            continue
+        listed[one.address] = one
+    lines = [f"line {line}: {fault}" for line, fault in sorted(faults)]
     return Addresses(tuple(listed.values()), tuple(lines[:MAX_FAULTS]))
-
-
-def _find_other_faults(text: str) -> Iterator[tuple[int, str]]:
-    """Yield the faults outside of the addresses, with their offsets."""
-    around = _CVIP.sub(lambda found: _blank(found[0]), text)
-    for found in _ROUTING.finditer(around):
-        if found[1] != "DR":
-            yield found.start(), f"routing is DR here, not {found[1]:.20}"
-    for stray in re.finditer(r"\S.*", _AROUND.sub(lambda found: _blank(found[0]), around)):
-        yield stray.start(), f"{stray[0].strip()!r:.40} is in no <cvip>"
 
 
 def _read(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
-            return file.read(LIMIT)
+            data = file.read(LIMIT + 1)
     except FileNotFoundError:
         return b""
+    if len(data) > LIMIT:
+        raise OSError(errno.EFBIG, f"the file is larger than {LIMIT >> 10} KiB")
+    return data
 
 
 async def follow_conf(cluster: Cluster, root: Path = SYSROOT) -> None:
