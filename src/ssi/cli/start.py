@@ -4,24 +4,26 @@
 from __future__ import annotations
 
 import argparse
-import re
 from pathlib import Path
 
 from ssi.cli import windows
 from ssi.cli.output import add_json, print_json, print_line, talk
 from ssi.cli.request import show_phase
 from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
-from ssi.common.errors import SsiError, UsageError
+from ssi.common.errors import SsiError
 from ssi.common.nodes import MAX_NODE
+from ssi.common.sizes import parse_number
 from ssi.host.build.artifacts import BuildOptions, find_artifacts, is_current, list_status
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
 from ssi.host.cluster.spec import FIRST_ID, parse_cluster
-from ssi.host.config import Config, read_config
+from ssi.host.config import Config, parse_setting, read_config
 from ssi.host.net.published import parse_published
 from ssi.host.packages import require_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 
 MEMORY_MB = 160
+LEAST_MB = 128
+"""With less, the ramdisk and the daemons leave no memory for a command."""
 MIRROR_MB = 400
 """The leader of a mirror needs free memory for each write, also while memory is short."""
 SWAP_MB = 64
@@ -34,10 +36,11 @@ LARGE_TOKEN_MS = 5000
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("count", metavar="N", nargs="?", default="3", help="nodes 1 to N (3)")
     parser.add_argument("-r", "--root", type=Path, help="root image to copy")
-    parser.add_argument("-s", "--swap", metavar="MB", help=f"swap of each node ({SWAP_MB})")
+    parser.add_argument("-s", "--swap", metavar="SIZE", help=f"swap of each node ({SWAP_MB}M)")
     parser.add_argument("-k", "--kernel", type=Path, help="UML kernel")
     parser.add_argument("-i", "--initrd", type=Path, metavar="RAMDISK", help="ramdisk")
-    parser.add_argument("-m", "--memory", metavar="MB", help=f"memory of each node ({MEMORY_MB})")
+    parser.add_argument("-m", "--memory", metavar="SIZE",
+                        help=f"memory of each node, like 400M or 1G ({MEMORY_MB}M)")  # fmt: skip
     parser.add_argument("-c", "--cluster", type=parse_cluster, default=FIRST_ID,
                         help=f"the cluster's number (default {FIRST_ID})")  # fmt: skip
     parser.add_argument("--new", action="store_true", help="take a cluster number not used so far")
@@ -62,10 +65,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _number(text: str, what: str, low: int, high: int) -> int:
-    if not re.fullmatch("[0-9]{1,9}", text) or not low <= int(text) <= high:
-        raise UsageError(f"{what}: {text!r} is not from {low} to {high}")
-    return int(text)
+def _choose_memory(args: argparse.Namespace, config: Config) -> int:
+    default = MEMORY_MB if args.disks == 1 else MIRROR_MB
+    mib = parse_setting("MEMORY", args.memory, "memory") or config.memory_mib or default
+    if mib < LEAST_MB:
+        talk(f"{mib} MB of memory are too little for a node: each node gets {LEAST_MB} MB")
+    return max(mib, LEAST_MB)
 
 
 def _image(option: Path | None, configured: Path | None, built: Path | None, what: str) -> Path:
@@ -89,9 +94,10 @@ def _build_images() -> None:
 def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     for text in args.publish:
         parse_published(text)
-    count = _number(args.count, "number of nodes", args.disks, MAX_NODE)
-    memory = args.memory or config.memory or str(MEMORY_MB if args.disks == 1 else MIRROR_MB)
-    token = args.token or config.token or str(TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS)
+    count = parse_number(args.count, "number of nodes", args.disks, MAX_NODE)
+    memory = _choose_memory(args, config)
+    swap = parse_setting("SWAP", args.swap, "swap") or config.swap_mib or SWAP_MB
+    token = parse_setting("TOKEN", args.token, "token time") or config.token_ms
     given = args.kernel or config.kernel, args.initrd or config.ramdisk, args.root or config.root
     if IS_PACKAGE and not all(given) and not is_current():
         _build_images()
@@ -103,9 +109,8 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
         ramdisk=ramdisk,
         root=_image(args.root, config.root, built.root, "root"),
         cluster=find_free_cluster() if args.new else args.cluster,
-        memory_mib=_number(memory, "memory", 96, 65536), disks=args.disks,
-        swap_mib=_number(args.swap or config.swap or str(SWAP_MB), "swap", 1, 65536),
-        token_ms=_number(token, "token time", 100, 60000),
+        memory_mib=memory, disks=args.disks, swap_mib=swap,
+        token_ms=token or (TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS),
         fresh=args.fresh, publish=tuple(args.publish), guarded=args.guarded or config.guarded,
         addresses=tuple(dict.fromkeys(args.address or [CLUSTER_ADDRESS])),
         software=built.software if ramdisk == built.ramdisk else None,

@@ -4,15 +4,23 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 import shlex
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from ssi.common.errors import SsiError, UsageError
+from ssi.common.sizes import parse_mib, parse_number
 from ssi.common.textfile import read_text, split_lines
 
 IMAGES = {"KERNEL": "kernel", "INITRD": "ramdisk", "ROOT": "root"}
-NUMBERS = {"MEMORY": "memory", "SWAP": "swap", "TOKEN": "token"}
+NUMBERS = {
+    "MEMORY": ("memory_mib", partial(parse_mib, low=96, high=65536)),
+    "SWAP": ("swap_mib", partial(parse_mib, low=1, high=65536)),
+    "TOKEN": ("token_ms", partial(parse_number, low=100, high=60000)),
+}
+"""Each key's field in Config, and the parser of the key and of its option."""
 GUARDED = "GUARDED"
 KNOWN = (*IMAGES, *NUMBERS, GUARDED)
 ANSWERS = {"yes": True, "no": False, "": False}
@@ -22,6 +30,8 @@ OBSOLETE = {
     "INITRD_MEMEXP": "there is no lock server any more, so it needs no ramdisk",
 }
 
+_TOKEN = re.compile(r"""#|(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|\S)+""")
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Config:
@@ -30,9 +40,9 @@ class Config:
     kernel: Path | None = None
     ramdisk: Path | None = None
     root: Path | None = None
-    memory: str | None = None
-    swap: str | None = None
-    token: str | None = None
+    memory_mib: int | None = None
+    swap_mib: int | None = None
+    token_ms: int | None = None
     guarded: bool = False
     notes: tuple[str, ...] = ()
 
@@ -64,10 +74,12 @@ def parse_config(text: str, path: Path) -> Config:
         if assignment is None:
             continue
         key, value = assignment
+        if key in NUMBERS or key == GUARDED:
+            value = value.partition("#")[0]  # MEMORY=400#MB has always been valid
         if key in OBSOLETE:
             notes.append(f"{where}: {key} is obsolete: {OBSOLETE[key]}")
         elif key in NUMBERS:
-            values[NUMBERS[key]] = value or None
+            values[NUMBERS[key][0]] = parse_setting(key, value, f"{where}: {key}")
         elif key == GUARDED:
             if value not in ANSWERS:
                 raise UsageError(f"{where}: {key} is {value!r}", hint=f"say {key}=yes or {key}=no")
@@ -77,11 +89,22 @@ def parse_config(text: str, path: Path) -> Config:
     return Config(**values, notes=tuple(notes))
 
 
+def parse_setting(key: str, text: str | None, what: str) -> int | None:
+    """Return the number that `text` gives for `key`, None for no text; errors begin with `what`."""
+    return NUMBERS[key][1](text, what) if text else None
+
+
+def _cut_comment(line: str) -> str:
+    """Return `line` without its comment; as in a shell, a # inside a word is part of the word."""
+    found = (token for token in _TOKEN.finditer(line) if token[0] == "#")
+    return next((line[: token.start()] for token in found), line)
+
+
 def _parse_line(line: str, where: str) -> tuple[str, str] | None:
     if "\0" in line:
         raise UsageError(f"{where}: this is no text", hint="save the file as UTF-8")
     try:
-        words = shlex.split(line, comments=True)
+        words = shlex.split(_cut_comment(line))
     except ValueError as error:
         raise UsageError(f"{where}: {str(error).lower()}") from error
     if not words:

@@ -4,7 +4,11 @@
 from __future__ import annotations
 
 import os
+import re
+import zlib
 from pathlib import Path
+
+from ssi.common.errors import SsiError
 
 TOP = Path(__file__).resolve().parents[3]
 """The checkout, or the folder of an installation that is laid out like one (src, image, native)."""
@@ -28,9 +32,33 @@ def _xdg(variable: str, default: str) -> Path:
     return Path(value) if value.startswith("/") else Path.home() / default
 
 
+def is_plain(path: Path | str) -> bool:
+    """Tell whether `path` is one word without special meaning for UML, make, apt and shells."""
+    return bool(re.fullmatch(r"[\w/.+@-]+", os.fspath(path)))
+
+
+def make_own(folder: Path, variable: str) -> None:
+    """Make a private folder, or raise SsiError if it is another user's; `variable` moves it."""
+    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+    # lstat: below /tmp any user could have planted a link.
+    if folder.lstat().st_uid != os.getuid() or folder.is_symlink():
+        raise SsiError(f"{folder} belongs to another user", hint=f"set {variable}")
+
+
 def cache_dir() -> Path:
     """Return the folder of build products; a build recreates any deleted file."""
     return _xdg("XDG_CACHE_HOME", ".cache") / "ssi"
+
+
+def work_dir() -> Path:
+    """Return the folder in which builds run, whose real path is plain.
+
+    The kernel's Makefile refuses other paths, and looks behind symbolic links.
+    """
+    cache = cache_dir()
+    if is_plain(cache) and is_plain(cache.resolve()):
+        return cache / "work"
+    return Path(f"/var/tmp/ssi-work-{os.getuid()}-{zlib.crc32(os.fsencode(cache)):08x}")
 
 
 def state_dir() -> Path:
@@ -44,8 +72,8 @@ def failed_boot_dir() -> Path:
 
 
 def runtime_dir() -> Path:
-    """Sockets of running clusters. Short, because a Unix socket's path has 107 bytes."""
+    """Sockets of running clusters. Plain, and short: a Unix socket's path has 107 bytes."""
     base = os.environ.get("XDG_RUNTIME_DIR", "")
-    if base.startswith("/") and len(base) < 40 and os.access(base, os.W_OK):
+    if base.startswith("/") and len(base) < 40 and is_plain(base) and os.access(base, os.W_OK):
         return Path(base) / "ssi"
     return Path(f"/tmp/ssi-{os.getuid()}")

@@ -37,9 +37,26 @@ def test_the_last_line_of_a_key_counts_and_an_empty_one_takes_it_back() -> None:
     assert parse_config("ROOT=/a\nROOT=\n", PATH).root is None
 
 
-def test_numbers_are_kept_as_they_are_written() -> None:
-    config = parse_config("MEMORY=400\nTOKEN='5000'\nSWAP=\n", PATH)
-    assert config == Config(memory="400", token="5000")
+def test_reads_numbers() -> None:
+    config = parse_config("MEMORY=96#MB\nTOKEN='5000'\nSWAP=\n", PATH)
+    assert config == Config(memory_mib=96, token_ms=5000)
+
+
+@pytest.mark.parametrize(
+    ("size", "mib"),
+    [("400", 400), ("400M", 400), ("400mb", 400), ("1G", 1024), ("1.5GiB", 1536), ("204800k", 200)],
+)
+def test_sizes_take_units(size: str, mib: int) -> None:
+    assert parse_config(f"MEMORY={size}\nSWAP={size}", PATH) == Config(memory_mib=mib, swap_mib=mib)
+
+
+@pytest.mark.parametrize(
+    ("line", "path"),
+    [("/a/b#1/linux", "/a/b#1/linux"), ("/a#b # it's new", "/a#b"), ("'/a #b' #c", "/a #b"),
+     ('"/a\\" #b"', '/a" #b'), ("/a\\ #b", "/a #b")],
+)  # fmt: skip
+def test_only_a_word_begins_a_comment(line: str, path: str) -> None:
+    assert parse_config(f"KERNEL={line}", PATH).kernel == Path(path)
 
 
 def test_whether_kernels_are_guarded_is_a_yes_or_no() -> None:
@@ -61,7 +78,7 @@ def test_obsolete_keys_are_told_and_ignored() -> None:
     "line",
     ["COLOUR=red", "kernel=/k", "KERNEL", "KERNEL = /k", "KERNEL=/my kernel", "KERNEL='/k",
      "export KERNEL=/k", "KERNEL=$HOME/k", "KERNEL=`which linux`", "KERNEL=$(touch /tmp/x)",
-     "KERNEL=~nobody-at-all/k"],
+     "KERNEL=~nobody-at-all/k", "MEMORY=400X", "MEMORY=1T", "MEMORY=95", "SWAP=-1", "TOKEN=5s"],
 )  # fmt: skip
 def test_refuses_and_names_the_line(line: str) -> None:
     with pytest.raises(UsageError, match=rf"^{PATH}:2: "):

@@ -81,7 +81,7 @@ PRODUCTS = (
     Product(
         "usr/lib/libssi.so.1", "libssi/libssi.c",
         (*SHARED, "-Wl,-soname,libssi.so.1",
-         f"-Wl,--version-script={paths.NATIVE / 'libssi/libssi.map'}"),
+         "-Xlinker", f"--version-script={paths.NATIVE / 'libssi/libssi.map'}"),
     ),
     # Static as well: linked with -lssi, as a user would, dbdemo would need this host's C library.
     Product(

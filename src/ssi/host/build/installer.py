@@ -17,11 +17,14 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.host.build.plan import full_disk
+from ssi.host.paths import is_plain
+from ssi.host.uml.links import Links
 from ssi.host.uml.notify import Kind, Notification, NotifySocket
 from ssi.host.uml.process import UmlProcess, become_subreaper
 
 DEADLINE_S = 300.0
 TAIL_LINES = 15
+SHORT = 60
 PREFIX = "ssi-install: "
 DONE = "installed"
 
@@ -84,7 +87,12 @@ async def _run(wishes: Installation, folder: Path, log: Path, outcome: Outcome) 
     become_subreaper()
     notify = NotifySocket(folder / "notify")
     notify.hear = outcome.take
-    with contextlib.closing(notify), log.open("wb") as file:
+    with contextlib.closing(notify), log.open("wb") as file, Links(folder / "file") as links:
+        wishes = Installation(
+            wishes.kernel, links.name(wishes.ramdisk, "ramdisk"), links.name(wishes.disk, "disk"),
+            links.name(wishes.software, "software"),
+            links.name(wishes.userland, "userland") if wishes.userland else None,
+        )  # fmt: skip
         process = await UmlProcess.start(installer_argv(wishes, folder), pass_fds=(), log=file)
         try:
             async with asyncio.timeout(DEADLINE_S):
@@ -109,7 +117,9 @@ def install(wishes: Installation, log: Path, hear: Callable[[str], None]) -> Non
     `hear` is told each phase that begins.
     """
     # In a short path: the sockets' names have 107 bytes.
-    folder = Path(tempfile.mkdtemp(prefix="ssi-install-"))
+    base = tempfile.gettempdir()
+    fits = is_plain(base) and len(base) < SHORT
+    folder = Path(tempfile.mkdtemp(prefix="ssi-install-", dir=base if fits else "/tmp"))
     outcome = Outcome(hear)
     try:
         trouble = asyncio.run(_run(wishes, folder, log, outcome))

@@ -15,7 +15,8 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.host.build.digest import digest_file, digest_text
 from ssi.host.build.options import Report
-from ssi.host.paths import cache_dir
+from ssi.host.disk import copy_disk
+from ssi.host.paths import cache_dir, make_own, work_dir
 
 FORMAT = 1
 """The version of the record beside an artifact."""
@@ -50,7 +51,7 @@ class Artifact:
     @property
     def work(self) -> Path:
         """The artifact's build folder."""
-        return cache_dir() / "work" / self.file
+        return work_dir() / self.file
 
     def all_inputs(self) -> dict[str, str]:
         """Return the digest of each input; another artifact counts with its contents."""
@@ -135,12 +136,22 @@ def _publish(artifact: Artifact, built: Path) -> None:
     artifact.path.parent.mkdir(parents=True, exist_ok=True)
     contents = "" if artifact.final else digest_file(built)
     record = {"format": FORMAT, "inputs": artifact.all_inputs(), "contents": contents}
-    staged = artifact.work / "inputs.json"
-    staged.write_text(json.dumps(record, indent=1) + "\n")
     # In this order: a crash in between leaves an artifact that counts as stale, not as fresh.
     artifact.record.unlink(missing_ok=True)
-    built.rename(artifact.path)
-    staged.rename(artifact.record)
+    _move(built, artifact.path)
+    with staged(artifact.record) as partial:
+        partial.write_text(json.dumps(record, indent=1) + "\n")
+
+
+def _move(built: Path, target: Path) -> None:
+    try:
+        built.rename(target)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        copy_disk(built, target)
+        shutil.copymode(built, target)
+        built.unlink()
 
 
 def ensure(artifact: Artifact, report: Report, *, force: bool = False) -> Path:
@@ -155,6 +166,9 @@ def ensure(artifact: Artifact, report: Report, *, force: bool = False) -> Path:
         reason = "as asked" if force else explain_stale(artifact)
         if reason:
             report.note(f"building {artifact.name}: {reason}")
+            if not work_dir().is_relative_to(cache_dir()):
+                make_own(work_dir(), "XDG_CACHE_HOME")
+                report.note(f"working in {work_dir()}: make and apt fail in {cache_dir()}")
             artifact.work.mkdir(parents=True, exist_ok=True)
             _publish(artifact, artifact.build(artifact.work, report))
     return artifact.path

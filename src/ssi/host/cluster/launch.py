@@ -125,8 +125,9 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
         return _describe(request.root), _find_software(request)
     kept = ClusterSpec.from_json(place.spec.read_text())
     if explicit and kept.root_source != _describe(request.root):
+        source = kept.root_source.rsplit(" ", 2)[0]
         raise SsiError(
-            f"cluster {place.id} has a root of its own, copied from {kept.root_source.split()[0]}",
+            f"cluster {place.id} has a root of its own, copied from {source}",
             hint="copy the given image with `--fresh` (the kept root's data is lost), "
             "or start another cluster with `--new`",
         )

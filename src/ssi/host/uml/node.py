@@ -14,6 +14,7 @@ from ssi.common.line import Line
 from ssi.common.wire import MAX_LINE
 from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
 from ssi.host.uml.console import Console
+from ssi.host.uml.links import Links
 from ssi.host.uml.notify import Kind, Notification, NotifySocket
 from ssi.host.uml.process import UmlProcess
 
@@ -68,6 +69,11 @@ async def run_node(
         wires = NodeWires(
             console=console.uml_ends, line=line_end.fileno(), fence=fence_end.fileno(),
             streams=streams_end.fileno(), network=network.fileno(), notify=notify.path,
+        )  # fmt: skip
+        links = stack.enter_context(Links(spec.uml_dir / spec.umid))
+        spec = dataclasses.replace(
+            spec, ramdisk=links.name(spec.ramdisk, "ramdisk"), swap=links.name(spec.swap, "swap"),
+            root=links.name(spec.root, "root") if spec.root else None,
         )  # fmt: skip
         log = stack.enter_context(uml_log.open("ab"))
         process = await UmlProcess.start(

@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Names for files on UML's command line, which splits paths at spaces, commas and colons."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from ssi.host.paths import is_plain
+
+
+class Links(contextlib.ExitStack):
+    """Symbolic links that last until the end of the block."""
+
+    def __init__(self, prefix: Path) -> None:
+        """The links' paths begin with `prefix`, which must be plain."""
+        super().__init__()
+        self._prefix = prefix
+
+    def name(self, path: Path, word: str) -> Path:
+        """Return `path` if it is plain, else a link to `path` whose name ends with `word`."""
+        if is_plain(path):
+            return path
+        link = self._prefix.with_name(f"{self._prefix.name}.{word}")
+        link.symlink_to(path.absolute())
+        self.callback(link.unlink, missing_ok=True)
+        return link
