@@ -4,7 +4,7 @@
 
 Each record that a writer has acknowledged must be in the file afterwards; a missing record gives
 exit status 1. The time runs from the request to kill the node (`ssi rm`) to the end of a survivor's
-longest pause: until corosync misses the dead node, some writes still go through.
+longest pause.
 """
 
 from __future__ import annotations
@@ -101,8 +101,9 @@ def main() -> int:
     """Measure and report; 1 when an acknowledged write was lost."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--token", metavar="MS", help="as for `ssi start`")
     args = parser.parse_args()
-    with running(len(NODES)) as cluster:
+    with running(len(NODES), *(("--token", args.token) if args.token else ())) as cluster:
         rounds = [crash_one(cluster, NODES[n % len(NODES)]) for n in count_rounds(args.rounds)]
     show(rounds)
     return int(any(one.lost for one in rounds))

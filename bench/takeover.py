@@ -3,7 +3,7 @@
 """The init node dies: how long until all others have a view without it, and its service runs again.
 
 A node is dead for the others when the host has confirmed it, which is as soon as its process has
-ended; corosync misses it only after its token timeout. A program on each survivor waits for the
+ended. A program on each survivor waits for the
 transition (ssi.api); the service notes when it starts. The clocks of virtual nodes are the host's.
 """
 

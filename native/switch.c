@@ -67,7 +67,7 @@ enum {
 	LONGEST_DELAY_US = 60 * 1000000,
 };
 
-enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE };
+enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND };
 enum report_kind { DONE = 1, CLOSED, COUNTED };
 enum port_kind { NODE, UPLINK, CLUSTER, PORT_KINDS };
 enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
@@ -78,6 +78,7 @@ enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
  * PUBLISH: packets from port `peer` (the upper half is the protocol, TCP or UDP) of the cluster
  * address whose way out is `source` take the cluster's way out `node`.
  * SOURCE: packets from the cluster address `address` (all zeros: none) take the way out `node`.
+ * SEND: the supervisor's own frame, which follows the request, goes to `node` whatever the faults.
  */
 struct request {
 	uint32_t kind, port, node;
@@ -906,11 +907,13 @@ static int publish(const struct request *request)
 }
 
 /* Run a request; return 0 or an errno. The caller closes *fd, which is -1 if absent or taken. */
-static int obey(const struct request *request, int *fd)
+static int obey(const struct request *request, struct iovec *frame, int *fd)
 {
 	struct port *port = names_port(request) ? &ports[request->port][request->node] : NULL;
 	int error = 0;
 
+	if (request->kind == SEND ? frame->iov_len < HEADER_BYTES : frame->iov_len > 0)
+		return EINVAL;
 	switch ((enum request_kind)request->kind) {
 	case ATTACH:
 		error = !port || *fd < 0 ? EINVAL : plug(port, *fd);
@@ -953,6 +956,12 @@ static int obey(const struct request *request, int *fd)
 			return EINVAL;
 		memcpy(sources[request->node], request->address, sizeof request->address);
 		targets[request->node] = (unsigned char)request->node;
+		return 0;
+	case SEND:
+		if (!port || port->kind != NODE)
+			return EINVAL;
+		if (port->fd >= 0)
+			send_frames(port, frame, 1);
 		return 0;
 	}
 	return EINVAL;
@@ -998,10 +1007,10 @@ static int take_descriptor(struct msghdr *message)
 static bool read_control(void)
 {
 	struct request request = { 0 };
-	struct iovec part = { &request, sizeof request };
+	struct iovec parts[] = { { &request, sizeof request }, { batch[0], FRAME_BYTES } };
 	_Alignas(struct cmsghdr) char room[CMSG_SPACE(4 * sizeof(int))];
 	struct msghdr message = {
-		.msg_iov = &part, .msg_iovlen = 1, .msg_control = room, .msg_controllen = sizeof room,
+		.msg_iov = parts, .msg_iovlen = 2, .msg_control = room, .msg_controllen = sizeof room,
 	};
 	ssize_t got = recvmsg(CONTROL_FD, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
 	int fd, error = EINVAL;
@@ -1011,8 +1020,10 @@ static bool read_control(void)
 	if (got <= 0)
 		return false;
 	fd = take_descriptor(&message);
-	if (got == sizeof request && !(message.msg_flags & (MSG_TRUNC | MSG_CTRUNC)))
-		error = obey(&request, &fd);
+	if ((size_t)got >= sizeof request && !(message.msg_flags & (MSG_TRUNC | MSG_CTRUNC))) {
+		parts[1].iov_len = (size_t)got - sizeof request;
+		error = obey(&request, &parts[1], &fd);
+	}
 	if (fd >= 0)
 		close(fd);
 	prepare_answer(&request, error);

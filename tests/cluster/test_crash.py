@@ -75,16 +75,6 @@ def test_two_at_once(trio: Cluster) -> None:
     trio.run(2, "rm", "/root/two")
 
 
-def test_a_stopped_node_is_dead_and_stays_dead(trio: Cluster) -> None:
-    """A node that hangs and resumes later must not be able to write anywhere."""
-    group = trio.nodes()[2]["pid"]
-    subprocess.run(["pkill", "-STOP", "-g", str(group)], check=True)
-    trio.run(1, "sh", "-c", "echo x >/root/hang; sync /root/hang")  # may need a lock of node2
-    wait_until(lambda: 2 not in trio.nodes(), "node2 is fenced")
-    assert subprocess.run(["pgrep", "-g", str(group)], check=False).returncode == 1
-    trio.run(1, "rm", "/root/hang")
-
-
 @pytest.mark.parametrize("survivors", [(), *slowly((2,))])
 def test_a_crash_of_all_is_repaired_at_the_next_start(ssi: Ssi, survivors: tuple[int, ...]) -> None:
     with started(ssi, 3) as cluster:
@@ -200,14 +190,19 @@ echo "\\$given" | /sbin/fence_ssi.now
 end
 """
 IN_TIME = "mv /sbin/fence_ssi.now /sbin/fence_ssi"
+GIVE_UP_AFTER = "corosync-cmapctl -s totem.consensus u32 {}"
 WRITE = "echo x >/root/twice; sync /root/twice"
 
 
 @pytest.mark.slow
 def test_a_victim_is_a_member_again_before_it_is_dead(trio: Cluster) -> None:
-    """The victim is lost twice: when it hangs and when it is killed. Other nodes may die, too."""
+    """The victim is lost twice: when it hangs and when it is killed. Other nodes may die, too.
+
+    corosync gives up before the host does, as on a real machine.
+    """
     for node in (1, 2):
         assert run_in_ramdisk(trio, node, LATE).status == 0
+        assert run_in_ramdisk(trio, node, GIVE_UP_AFTER.format(2400)).status == 0
     group = str(trio.nodes()[3]["pid"])
     subprocess.run(["pkill", "-STOP", "-g", group], check=True)
     wait_until(
@@ -223,6 +218,7 @@ def test_a_victim_is_a_member_again_before_it_is_dead(trio: Cluster) -> None:
     left = trio.nodes()
     for node in {1, 2} & set(left):
         assert run_in_ramdisk(trio, node, IN_TIME).status == 0
+        assert run_in_ramdisk(trio, node, GIVE_UP_AFTER.format(40000)).status == 0
     trio.add(*{1, 2, 3} - set(left))
     assert trio.sees_all(1, 2, 3)
     trio.run(2, "rm", "/root/twice")

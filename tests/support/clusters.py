@@ -23,13 +23,6 @@ from support.tracebacks import Tracebacks
 
 COMMAND_S = 240
 
-TOKEN_MS = 2000
-"""The token time of clusters under test, twice the usual one: with two of them on two processors,
-and what else the machine does, a node that was not run for a second is not dead."""
-
-MANY = 16
-"""More nodes have a longer token time anyway."""
-
 
 @dataclasses.dataclass(frozen=True)
 class Images:
@@ -196,8 +189,6 @@ class Cluster:
 @contextlib.contextmanager
 def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     """Run a cluster of its own; afterwards nothing of it is left."""
-    if count <= MANY:
-        words = ("--token", str(TOKEN_MS), *words)
     number = ssi.json("start", str(count), "--new", *ssi.images.options, *words)["id"]
     cluster = Cluster(ssi, number, count)
     control = ssi.person.state / f"ssi/{number}/run/control"
@@ -262,6 +253,14 @@ def stop_daemon(
     script = f"{FIND_DAEMON} (sleep {for_s}; kill -{then} $daemon) & kill -STOP $daemon; wait"
     words = ["ssi", "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--"]
     return cluster.ssi.person.start([*words, "sh", "-c", script], stdin=subprocess.DEVNULL)
+
+
+def stop_corosync(cluster: Cluster, node: int) -> None:
+    """Make `node` hang while its kernel runs. The command may never be heard of again."""
+    stop = "for p in /proc/[0-9]*; do ! grep -qsx corosync $p/comm || kill -STOP ${p#/proc/}; done"
+    words = ["ssi", "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--"]
+    quiet = subprocess.DEVNULL
+    cluster.ssi.person.start([*words, "sh", "-c", stop], stdin=quiet, stderr=quiet)
 
 
 def answers(cluster: Cluster, node: int) -> bool:

@@ -13,6 +13,7 @@ from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
 from ssi.common.errors import SsiError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
+from ssi.common.totem import TOKEN_MS
 from ssi.host.build.artifacts import BuildOptions, find_artifacts, is_current, list_status
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
 from ssi.host.cluster.spec import FIRST_ID, parse_cluster
@@ -27,7 +28,6 @@ LEAST_MB = 128
 MIRROR_MB = 400
 """The leader of a mirror needs free memory for each write, also while memory is short."""
 SWAP_MB = 64
-TOKEN_MS = 1000
 LARGE = 16
 LARGE_TOKEN_MS = 5000
 """So many kernels share few processors: while they boot, some are silent for seconds."""

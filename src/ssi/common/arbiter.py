@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+from collections.abc import Mapping
 
 
 class Order(enum.Enum):
@@ -40,8 +41,8 @@ class _Node:
 class Arbiter:
     """The state of the living nodes of one cluster."""
 
-    def __init__(self) -> None:
-        self._nodes: dict[int, _Node] = {}
+    def __init__(self, nodes: Mapping[int, _Node] | None = None) -> None:
+        self._nodes = dict(nodes or {})
 
     def started(self, node: int) -> None:
         """Record that a node's kernel was started; the node has reported nothing yet."""
@@ -77,6 +78,21 @@ class Arbiter:
         old boot, which they are about to have fenced.
         """
         return frozenset(n for n in self.voters - {dead} if dead in self._nodes[n].ring)
+
+    def is_standing(self, node: int) -> bool:
+        """Tell whether `node` lives, and is not being killed."""
+        return node in self._nodes and not self._nodes[node].condemned
+
+    def has_locks(self, node: int) -> bool:
+        """Tell whether `node` stands and was admitted."""
+        return self.is_standing(node) and self._nodes[node].admitted
+
+    def with_rings(self, rings: Mapping[int, frozenset[int]]) -> Arbiter:
+        """Return a copy in which some nodes have reported other rings."""
+        return Arbiter({
+            node: dataclasses.replace(known, ring=rings.get(node, known.ring))
+            for node, known in self._nodes.items()
+        })  # fmt: skip
 
     def standing_orders(self, node: int) -> list[Order]:
         """Return the orders that `node` has received so far, for a restarted ssid."""

@@ -8,12 +8,24 @@ import os
 import select
 from pathlib import Path
 
+from ssi.common import totem
 from ssi.common.addresses import MULTICAST, NETWORK, node_address, node_name
 from ssi.common.nodes import MAX_NODE
 from ssi.node.processes import find_process, start_process
 from ssi.node.settings import Settings
 
 CONFIG = Path("/etc/corosync/corosync.conf")
+LAST_RESORT_S = 10
+
+
+def _choose_consensus_ms(settings: Settings) -> int:
+    """Return how long corosync waits for a missed node before it forms a ring without the node.
+
+    The host decides about a virtual node, and corosync gives up only if the host heard no report.
+    """
+    if settings.is_virtual:
+        return round(1000 * (totem.allow_waiting_s(settings.token_ms) + LAST_RESORT_S))
+    return settings.token_ms * 6 // 5
 
 
 def render_config(settings: Settings) -> str:
@@ -35,11 +47,12 @@ totem {{
   ringnumber: 0
   bindnetaddr: {NETWORK}
   mcastaddr: {MULTICAST}
-  mcastport: 5405
+  mcastport: {totem.PORT}
  }}
  crypto_cipher: none
  crypto_hash: none
  token: {settings.token_ms}
+ consensus: {_choose_consensus_ms(settings)}
  # Else the token time grows by 650 ms with each possible node.
  token_coefficient: 0
  # Up to so many ms before each join message: eight nodes that meet at once, each answering every
@@ -71,7 +84,7 @@ class Corosync:
     """The corosync process, which is started unless it is running."""
 
     def __init__(self, settings: Settings) -> None:
-        self._settings = settings
+        self.settings = settings
         self._pid = _start(settings)
         self._fd = os.pidfd_open(self._pid)
 
@@ -86,7 +99,7 @@ class Corosync:
         os.close(self._fd)
         with contextlib.suppress(ChildProcessError):
             os.waitpid(self._pid, os.WNOHANG)
-        self._pid = _start(self._settings)
+        self._pid = _start(self.settings)
         self._fd = os.pidfd_open(self._pid)
         return True
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 import time
 from collections.abc import Callable
 from typing import TypeVar
 
 from ssi.common.errors import TimedOut
 from ssi.common.wire import Message, get_int
+from ssi.node import silence
 from ssi.node.corosync import Corosync
 from ssi.node.hostline import HostLine
 from ssi.node.quorum import CorosyncError, Quorum, Ring, Votes
@@ -81,10 +83,21 @@ class Members:
         try:
             quorum = await retry(lambda: Quorum(self._see), restart)
             self._votes = await retry(Votes, restart)
+            counters = await retry(silence.Counters, restart)
             await retry(quorum.track, restart)
         except CorosyncError:
             return None
+        if self._corosync.settings.is_virtual:
+            self._watch_silence(counters)
         return quorum
+
+    def _watch_silence(self, counters: silence.Counters) -> None:
+        loop = asyncio.get_running_loop()
+
+        def report(heard: set[int]) -> None:
+            loop.call_soon_threadsafe(lambda: self._host.say("silence", heard=sorted(heard)))
+
+        threading.Thread(target=silence.watch, args=(counters, report), daemon=True).start()
 
     def _lose(self) -> None:
         asyncio.get_running_loop().remove_reader(self._corosync)

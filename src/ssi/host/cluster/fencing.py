@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection, Coroutine
 
 from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.changes import Changes
@@ -13,13 +13,14 @@ from ssi.common.errors import ProtocolError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import get_int, get_text
 from ssi.host.cluster.member import Member
+from ssi.host.cluster.suspects import CUT_OFF
 
 logger = logging.getLogger(__name__)
 
 GRACE_TOKENS = 4
 """Token times in which the other side of a split must report that the requester is missing."""
 
-Crash = Callable[[Collection[int], str], Awaitable[None]]
+Crash = Callable[[Collection[int], str], Coroutine[object, object, None]]
 """Kills nodes for a reason; returns when all their processes have ended."""
 
 
@@ -49,8 +50,7 @@ class Fencing:
             verdict = await self._wait_for_other_side(requester.number, victim)
         logger.info("node%d asks to fence node%d: %s", requester.number, victim, verdict.value)
         if verdict is Verdict.LOSE:
-            cut_off = "the network came apart, and another side goes on"
-            await self._crash([requester.number], cut_off)
+            await self._crash([requester.number], CUT_OFF)
             return
         if verdict is not Verdict.DEAD:
             await self._crash([victim], f"the node did not answer node{requester.number} in time")

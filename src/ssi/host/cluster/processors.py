@@ -16,9 +16,10 @@ import itertools
 import logging
 import os
 import random
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
+from ssi.host.uml.activity import read_activity
 from ssi.host.uml.process import group_members
 
 logger = logging.getLogger(__name__)
@@ -32,8 +33,6 @@ ALONE = 0.8
 _TICKS = os.sysconf("SC_CLK_TCK")
 _IDLE = slice(3, 5)
 """In /proc/stat: idle, and waiting for a disk."""
-_USED, _USED_BY_ENDED = slice(11, 13), slice(13, 15)
-"""In /proc/PID/stat, behind the name."""
 
 
 class Processors:
@@ -57,7 +56,7 @@ class Processors:
 
     async def watch(self) -> None:
         """Rebind nodes from overloaded to idle processors, until cancelled."""
-        idle, used = _read_idle(), dict[int, int]()
+        idle, used = _read_idle(), dict[int, float]()
         # A container's /proc/stat may number the processors differently, or omit them.
         while len(told := [one for one in self._all if one in idle]) > 1:
             await asyncio.sleep(LOOK_S)
@@ -66,7 +65,7 @@ class Processors:
             free, full = find_free(shares)
             earlier, used = used, self._read_used(full) if full else {}
             group = find_crowded({
-                one: (used[one] - earlier[one]) / (LOOK_S * _TICKS)
+                one: (used[one] - earlier[one]) / LOOK_S
                 for one in used.keys() & earlier.keys()
             })  # fmt: skip
             if group:
@@ -74,13 +73,13 @@ class Processors:
                 _keep_to(group, free)
                 used = {}
 
-    def _read_used(self, processors: set[int]) -> dict[int, int]:
-        """Return how long each node on `processors` has run, in ticks."""
+    def _read_used(self, processors: set[int]) -> dict[int, float]:
+        """Return how long each node on `processors` has run, in seconds."""
         found = {}
         for group in self._nodes:
             with contextlib.suppress(OSError):
                 if os.sched_getaffinity(group) <= processors:
-                    found[group] = sum(_list_used(group))
+                    found[group] = read_activity(group).cpu_s
         return found
 
 
@@ -113,12 +112,3 @@ def _read_idle() -> dict[int, int]:
         int(name[3:]): sum(map(int, fields[_IDLE]))
         for name, *fields in lines if name.startswith("cpu") and name != "cpu"
     }  # fmt: skip
-
-
-def _list_used(group: int) -> Iterator[int]:
-    for pid in group_members(group):
-        with contextlib.suppress(OSError):
-            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-            yield sum(map(int, fields[_USED]))
-            if pid == group:
-                yield sum(map(int, fields[_USED_BY_ENDED]))

@@ -19,6 +19,7 @@ from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, Usage
 from ssi.common.half import STORAGE_NODES
 from ssi.common.nodes import MAX_NODE, fold_nodes
 from ssi.common.wire import Message, get_flag, get_int, get_ints, get_text, get_texts, put_bytes
+from ssi.host.cluster.detection import Detection
 from ssi.host.cluster.fencing import Fencing
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
@@ -27,6 +28,7 @@ from ssi.host.cluster.processors import Processors
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.cluster.room import explain_room
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.cluster.suspects import Suspects
 from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.faults import Faults
 from ssi.host.net.published import CLUSTER, Published, parse_published
@@ -77,6 +79,8 @@ class Supervisor:
         self._root = root
         self._arbiter = Arbiter()
         self._fencing = Fencing(self._arbiter, self.changes, self.crash, spec.token_ms)
+        suspects = Suspects(self._arbiter, spec.token_ms)
+        self._detection = Detection(suspects, self.members, switch, self.crash, group)
         self.notes: list[str] = []
         """Notes on missing features, for the user who starts the cluster."""
         self._runs = 0
@@ -93,6 +97,7 @@ class Supervisor:
             "trouble": self._hear_trouble, "dying": self._hear_dying,
             "no-journal": self._hear_no_journal, "journals": self._hear_journals,
             "director": self._hear_director, "health": self._hear_health,
+            "silence": self._detection.hear_silence,
         }  # fmt: skip
 
     async def open_address(self) -> None:
@@ -289,6 +294,7 @@ class Supervisor:
         self.processors.place(member.number, virtual.process.group)
         self.losses.pop(member.number, None)
         self._arbiter.started(member.number)
+        self._detection.started(member.number)
         with self.place.groups.open("a") as groups:
             groups.write(f"{virtual.process.group}\n")
         self.changes.tell()
@@ -302,6 +308,7 @@ class Supervisor:
             uml_log = self.place.uml_log(member.number)
             self._note_loss(member.number, member.explain_end(status, uml_log))
         self._arbiter.died(member.number)
+        self._detection.died(member.number)
         self._give_orders()
         self._retry_mounts()
         self._send_all({"is": "expected", "votes": self._arbiter.expected_votes})
@@ -452,6 +459,7 @@ class Supervisor:
         member.ring = tuple(sorted(members))
         member.quorate = get_flag(message, "quorate")
         self._arbiter.saw(member.number, frozenset(members))
+        self._detection.saw(member, get_int(message, "ring", 0, 2**53))
         self._give_orders()
         self.changes.tell()
 

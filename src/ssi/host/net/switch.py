@@ -31,6 +31,7 @@ ANSWER_DEADLINE_S = 10
 _REQUEST = struct.Struct("=8I")
 _REPORT = struct.Struct("=4I10Q")
 _ATTACH, _DETACH, _STATS, _CLEAR, _GROUP, _LINK, _COMMIT, _DIRECT, _PUBLISH, _SOURCE = range(1, 11)
+_SEND = 11
 _DONE, _CLOSED, _COUNTED = range(1, 4)
 _MAPPED = bytes(10) + b"\xff\xff"
 
@@ -181,6 +182,10 @@ class Switch:
         """
         await self._ask(_PUBLISH, Port(PortKind.CLUSTER, way), protocol << 16 | number, source)
 
+    async def send(self, node: int, frame: bytes) -> None:
+        """Send a frame to `node`, if the node has a port. The network's faults do not apply."""
+        await self._ask(_SEND, Port(PortKind.NODE, node), frame=frame)
+
     async def apply(self, faults: Faults) -> None:
         """Replace the current faults with `faults`, all at once."""
         nowhere = Port(PortKind.NODE, 0)
@@ -222,14 +227,16 @@ class Switch:
         # Not wait(): it leaves the pipe of stderr open.
         await self._process.communicate()
 
-    async def _ask(self, kind: int, port: Port, *values: int, fd: int | None = None) -> _Report:
+    async def _ask(
+        self, kind: int, port: Port, *values: int, fd: int | None = None, frame: bytes = b""
+    ) -> _Report:
         if self._lost:
             raise self._lost
         fields = [kind, port.kind, port.node, *values]
         request = _REQUEST.pack(*fields, *[0] * (8 - len(fields)))
         rights = [] if fd is None else [_rights(fd)]
         try:
-            self._control.sendmsg([request], rights)
+            self._control.sendmsg([request, frame], rights)
         except OSError as error:
             raise self._lose(error.strerror or "gone") from error
         answer: asyncio.Future[_Report] = asyncio.get_running_loop().create_future()

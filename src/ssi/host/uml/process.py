@@ -25,7 +25,12 @@ def become_subreaper() -> None:
 
 def group_members(group: int) -> list[int]:
     """Return the PIDs of the living processes in process group `group`."""
-    pids = []
+    return list(read_group(group))
+
+
+def read_group(group: int) -> dict[int, list[str]]:
+    """Return the fields of /proc/PID/stat behind the name, for each living process in `group`."""
+    stats = {}
     for entry in os.listdir("/proc"):
         if not entry.isdigit():
             continue
@@ -35,8 +40,8 @@ def group_members(group: int) -> list[int]:
             continue  # the process has just ended
         state, group_of_it = fields[0], int(fields[2])
         if group_of_it == group and state not in "ZX":
-            pids.append(int(entry))
-    return pids
+            stats[int(entry)] = fields
+    return stats
 
 
 async def kill_group(group: int) -> None:

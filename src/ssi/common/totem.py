@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The times of the ring, and the one message of corosync that ssi reads and writes: the join.
+
+The join is no interface of corosync (struct memb_join in exec/totemsrp.c). The ramdisk fixes
+corosync's version, and tests/cluster/test_silence.py notices a change.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Collection
+
+PORT = 905
+"""corosync also binds the port below. Both are privileged: a user must not take the token."""
+
+TOKEN_MS = 2000
+"""The default time after which a ring misses a silent node."""
+
+_JOIN = struct.Struct("<4sxIIIIIQ")
+"""The kind; sender and receiver of the packet; sender, two list lengths and ring of the join."""
+_KIND = struct.pack("<HBB", 0xC070, 3, 3)
+"""The magic number, the protocol's version, and the type."""
+
+
+def allow_running_s(token_ms: int) -> float:
+    """Return how long a missed node may run without a join; a commit takes up to a token time."""
+    return token_ms / 1000 + 1
+
+
+def allow_waiting_s(token_ms: int) -> float:
+    """Return how long the cluster waits for a missed node that the host does not run."""
+    return max(30.0, 2 * allow_running_s(token_ms))
+
+
+def find_joiner(packet: bytes) -> int | None:
+    """Return the node that has sent a join; None for any other packet."""
+    if len(packet) < _JOIN.size or not packet.startswith(_KIND):
+        return None
+    return int(_JOIN.unpack_from(packet)[1])
+
+
+def render_leave(receiver: int, ring: int, gone: Collection[int]) -> bytes:
+    """Return the packet after which the corosync of `receiver` forms a ring without `gone`.
+
+    A leave is a join in a packet without a sender. corosync takes failed nodes only from a member
+    of its ring, so the join names the receiver itself. A corosync that has a later ring than `ring`
+    ignores the packet, unless it is looking for a new ring.
+    """
+    nodes = [receiver, *gone, *gone]
+    head = _JOIN.pack(_KIND, 0, 0, receiver, 1 + len(gone), len(gone), ring)
+    return head + struct.pack(f"<{len(nodes)}I", *nodes)

@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The host's part in the ring: it judges silent nodes, and takes dead nodes out of the ring."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Collection, Mapping
+
+from ssi.common import totem
+from ssi.common.nodes import MAX_NODE, fold_nodes
+from ssi.common.wire import Message, get_ints
+from ssi.host.cluster.fencing import Crash
+from ssi.host.cluster.member import Member
+from ssi.host.cluster.suspects import Suspects
+from ssi.host.net.datagram import render_datagram
+from ssi.host.net.switch import Switch
+from ssi.host.uml.activity import Activity, read_activity
+
+logger = logging.getLogger(__name__)
+
+AGAIN_S = 0.2
+"""corosync drops a leave that comes at a bad moment."""
+FRESH_S = 0.2
+"""One look at a node serves the reports of all witnesses."""
+
+
+class Detection:
+    """Carries out the decisions of `Suspects`. No ssid needs to run for a death's leave."""
+
+    def __init__(
+        self, suspects: Suspects, members: Mapping[int, Member], switch: Switch, crash: Crash,
+        group: asyncio.TaskGroup,
+    ) -> None:  # fmt: skip
+        self._suspects = suspects
+        self._members = members
+        self._switch = switch
+        self._crash = crash
+        self._group = group
+        self._dead: set[int] = set()
+        self._looks: dict[int, tuple[float, Activity]] = {}
+        self._rings: dict[int, int] = {}
+        """The number of each node's ring."""
+
+    def started(self, node: int) -> None:
+        """Record a new boot of `node`."""
+        self._dead.discard(node)
+
+    def saw(self, member: Member, ring: int) -> None:
+        """Record that `member` has a new ring."""
+        self._rings[member.number] = ring
+        self._suspects.forget(member.number)
+
+    def died(self, node: int) -> None:
+        """Have the other nodes form a ring without `node`, whose death is confirmed."""
+        self._dead.add(node)
+        self._rings.pop(node, None)
+        self._suspects.forget(node)
+        self._group.create_task(self._take_out(node))
+
+    def hear_silence(self, witness: Member, message: Message) -> None:
+        """Judge the members of its ring that `witness` does not hear."""
+        heard = frozenset(get_ints(message, "heard", 1, MAX_NODE))
+        missed = (set(witness.ring) & self._members.keys()) - heard - {witness.number}
+        silent = {node: self._look(node) for node in missed}
+        # corosync also waits for a node that died before it was in a ring.
+        gone = set(self._dead)
+        for decision in self._suspects.report(witness.number, heard, silent, time.monotonic()):
+            if decision.why:
+                logger.info("node%d misses node %s: killing node%d, as %s", witness.number,
+                            fold_nodes(missed), decision.node, decision.why)  # fmt: skip
+                self._group.create_task(self._crash([decision.node], decision.why))
+            else:
+                gone.add(decision.node)
+        self._group.create_task(self._send_leave(witness, gone))
+
+    def _look(self, node: int) -> Activity:
+        if node not in self._looks or time.monotonic() - self._looks[node][0] > FRESH_S:
+            activity = read_activity(self._members[node].virtual.process.group)
+            self._looks[node] = time.monotonic(), activity
+        return self._looks[node][1]
+
+    async def _take_out(self, node: int) -> None:
+        receivers = list(self._members.values())
+        while receivers and node in self._dead:
+            for receiver in receivers:
+                await self._send_leave(receiver, {node})
+            await asyncio.sleep(AGAIN_S)
+            receivers = [member for member in self._members.values() if node in member.ring]
+
+    async def _send_leave(self, receiver: Member, gone: Collection[int]) -> None:
+        """Send a leave; it disturbs no working ring that lacks the nodes already."""
+        node = receiver.number
+        if gone:
+            ring = 0 if set(gone).isdisjoint(receiver.ring) else self._rings.get(node, 0)
+            leave = totem.render_leave(node, ring, gone)
+            await self._switch.send(node, render_datagram(node, totem.PORT, leave))

@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A silent node is slow, or it hangs or is cut off: the host tells by the time that the node ran.
+
+This module does no I/O. docs/decisions/quorum.md has the reasons.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from ssi.common import totem
+from ssi.common.arbiter import Arbiter, Verdict
+from ssi.host.uml.activity import Activity, Doing
+
+STEP_S = 1.5
+"""The most that one report counts. A longer gap means that the witness or the host stood still."""
+
+CUT_OFF = "the network came apart, and another side goes on"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Silence:
+    """How long one node, the witness, has missed another."""
+
+    at_s: float
+    cpu_s: float
+    waited_s: float = 0
+    ran_s: float = 0
+    """The part of `waited_s` in which the host did not keep the missed node from running."""
+
+    def extend(self, now_s: float, activity: Activity, *, has_spoken: bool) -> Silence:
+        """Return the silence after another report. A node that has spoken to the host has run."""
+        step_s = min(now_s - self.at_s, STEP_S)
+        if has_spoken or activity.doing is Doing.IDLE:
+            ran_s = step_s
+        else:
+            ran_s = min(max(0, activity.cpu_s - self.cpu_s), step_s)
+        return Silence(now_s, activity.cpu_s, self.waited_s + step_s, self.ran_s + ran_s)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Decision:
+    """The host gives a node up."""
+
+    node: int
+    why: str | None
+    """The reason to kill the node. None: the node has no locks, and only leaves the ring."""
+
+
+class Suspects:
+    """The reports of the nodes that look for a new ring."""
+
+    def __init__(self, arbiter: Arbiter, token_ms: int) -> None:
+        self._arbiter = arbiter
+        self._running_s = totem.allow_running_s(token_ms)
+        self._waiting_s = totem.allow_waiting_s(token_ms)
+        self._heard: dict[int, frozenset[int]] = {}
+        self._spoke_s: dict[int, float] = {}
+        self._silences: dict[int, dict[int, Silence]] = {}
+        """By witness, and by the node that the witness misses."""
+
+    def forget(self, witness: int) -> None:
+        """Drop the reports of a node that has a new ring, or has ended."""
+        for reports in (self._heard, self._spoke_s, self._silences):
+            reports.pop(witness, None)
+
+    def report(
+        self, witness: int, heard: frozenset[int], silent: Mapping[int, Activity], now_s: float
+    ) -> list[Decision]:
+        """Take a report, with a look at each silent member of the witness's ring.
+
+        The arbiter counts the nodes to be killed as condemned from now on.
+        """
+        self._heard[witness], self._spoke_s[witness] = heard | {witness}, now_s
+        before = self._silences.get(witness, {})
+        self._silences[witness] = {
+            node: self._extend(node, before.get(node), activity, now_s)
+            for node, activity in silent.items()
+        }
+        decisions = []
+        for node, silence in sorted(self._silences[witness].items()):
+            if decision := self._decide(witness, node, silence):
+                decisions.append(decision)
+                if decision.why:
+                    self._arbiter.condemned(decision.node)
+        return decisions
+
+    def _extend(
+        self, node: int, silence: Silence | None, activity: Activity, now_s: float
+    ) -> Silence:
+        if silence is None:
+            return Silence(now_s, activity.cpu_s)
+        has_spoken = node in self._spoke_s and self._spoke_s[node] > silence.at_s
+        return silence.extend(now_s, activity, has_spoken=has_spoken)
+
+    def _decide(self, witness: int, node: int, silence: Silence) -> Decision | None:
+        is_overdue = silence.waited_s >= self._waiting_s
+        if not (is_overdue or silence.ran_s >= self._running_s):
+            return None
+        if not (self._arbiter.has_locks(witness) and self._arbiter.is_standing(node)):
+            return None
+        final = is_overdue or silence.ran_s >= 2 * self._running_s
+        match self._arbiter.with_rings(self._heard).judge(witness, node, final=final):
+            case Verdict.WAIT:
+                return None
+            case Verdict.DEAD:
+                return Decision(node, None)
+            case Verdict.LOSE:
+                return Decision(witness, CUT_OFF)
+            case Verdict.KILL:
+                return Decision(node, self._explain(witness, node, silence))
+
+    def _explain(self, witness: int, node: int, silence: Silence) -> str:
+        if silence.ran_s < self._running_s:
+            return f"the host did not run the node for {silence.waited_s:.0f} s"
+        if node in self._heard and witness not in self._heard[node]:
+            return CUT_OFF
+        return f"the node hung: it ran for {silence.ran_s:.0f} s, and did not answer node{witness}"

@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the host's scheduler knows of a virtual node: whether it runs, waits or is stopped."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import os
+from collections.abc import Mapping, Sequence
+
+from ssi.host.uml.process import read_group
+
+_TICKS = os.sysconf("SC_CLK_TCK")
+_USED = slice(11, 15)
+"""In /proc/PID/stat, behind the name: the CPU times of the process and of its ended children."""
+
+
+class Doing(enum.Enum):
+    """The state of a node's processes at one moment."""
+
+    IDLE = "idle"
+    RUNNABLE = "runnable"  # on a CPU, or waiting for one
+    HELD = "held"  # stopped by a signal or a debugger, or waiting for the host's disk
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Activity:
+    """One look at a node."""
+
+    doing: Doing
+    cpu_s: float
+    """The CPU time that the node has used since its boot."""
+
+
+def sum_up(kernel: int, stats: Mapping[int, Sequence[str]]) -> Activity:
+    """Return the activity of a node, given the fields of each process's stat behind the name."""
+    states = {fields[0] for fields in stats.values()}
+    cpu_s = sum(int(ticks) for fields in stats.values() for ticks in fields[_USED]) / _TICKS
+    # A guarded kernel traces its own processes.
+    if states & {"T", "D"} or stats.get(kernel, "?")[0] == "t":
+        return Activity(Doing.HELD, cpu_s)
+    return Activity(Doing.RUNNABLE if "R" in states else Doing.IDLE, cpu_s)
+
+
+def read_activity(group: int) -> Activity:
+    """Return the activity of the node whose processes are in `group`."""
+    return sum_up(group, read_group(group))

@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A slow node stays a member; a hung node dies; a confirmed death waits for no token."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import time
+
+import pytest
+
+from support.clusters import Cluster, Ssi, run_in_ramdisk, started, stop_corosync, wait_until
+from support.journal import check_records, start_writers, wait_for_records
+
+STILL_S = 10
+WRITE = "echo x >>/root/silence; sync /root/silence"
+
+
+def why_lost(cluster: Cluster, node: int) -> str:
+    wait_until(lambda: node not in cluster.nodes(), f"node{node} is dead", within_s=90)
+    (lost,) = next(c["lost"] for c in cluster.ssi.json("ls") if c["id"] == cluster.number)
+    assert lost["node"] == node
+    return str(lost["why"])
+
+
+def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
+    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    writers = start_writers(trio, (1, 2, 3))
+    wait_for_records(writers, each=5)
+    group = before[2]
+    os.killpg(group, signal.SIGSTOP)
+    time.sleep(STILL_S)
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(group, signal.SIGCONT)
+    assert 2 in trio.nodes()
+    seen = {node: len(writer.records) for node, writer in writers.items()}
+    wait_for_records(writers, more_than=seen, by=5, nodes=(1, 2, 3))
+    assert check_records(trio, writers, reader=3) == []
+    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+    trio.run(3, "rm", "/root/journal")
+
+
+def test_a_user_cannot_take_the_token(trio: Cluster) -> None:
+    script = (
+        "import os, socket, sys; os.setuid(65534); s = socket.socket(type=socket.SOCK_DGRAM)\n"
+        "s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)\n"
+        "s.bind(('192.168.50.2', int(sys.argv[1])))"
+    )
+    config = run_in_ramdisk(trio, 2, "corosync-cmapctl -g totem.interface.0.mcastport").out
+    port = int(config.split()[-1])
+    for one in (port, port - 1):
+        assert "PermissionError" in trio.try_run(2, "python3", "-c", script, str(one)).err
+
+
+def test_a_node_that_runs_without_answering_is_killed(trio: Cluster) -> None:
+    group = trio.nodes()[2]["pid"]
+    stop_corosync(trio, 2)
+    why = why_lost(trio, 2)
+    # On a crowded host the node may get too little CPU time to prove the hang.
+    assert "the node hung" in why or "did not run the node" in why
+    assert subprocess.run(["pgrep", "-g", str(group)], check=False).returncode == 1
+    trio.run(1, "sh", "-c", WRITE)
+
+
+@pytest.mark.slow
+def test_a_node_that_stands_still_for_too_long_is_killed(trio: Cluster) -> None:
+    """A node that resumes later must not be able to write anywhere."""
+    group = trio.nodes()[2]["pid"]
+    os.killpg(group, signal.SIGSTOP)
+    assert "the host did not run the node for 3" in why_lost(trio, 2)
+    assert subprocess.run(["pgrep", "-g", str(group)], check=False).returncode == 1
+    trio.run(1, "sh", "-c", WRITE)
+
+
+def test_confirmed_deaths_reform_the_ring_without_a_timeout(ssi: Ssi) -> None:
+    """The lowest node dies, and then all but one."""
+    with started(ssi, 1, "--token", "60000") as cluster:
+        # One by one: a ring that forms while another node comes may lose a token.
+        cluster.add(2)
+        cluster.add(3)
+        for victim in (1, 2):
+            cluster.run(victim, "sh", "-c", WRITE)
+            cluster.crash(victim)
+            assert cluster.try_run(3, "sh", "-c", WRITE, within_s=50).status == 0
+        assert cluster.run(3, "cat", "/root/silence") == "x\n" * 4
+        assert "timed out" not in run_in_ramdisk(cluster, 3, "cat /var/log/cluster/coro*").out
