@@ -18,12 +18,16 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
+import sys
 
 from ssi.cli.request import ALL, cluster_option, list_nodes, read_nodes
 from ssi.common.errors import NodeLost, UsageError
 from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.remote import Manner, run_command
 from ssi.host.cluster.spec import choose_running
+
+NOT_FOUND = 127
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -43,6 +47,8 @@ def run(args: argparse.Namespace) -> int:
     """Run the command; return its exit status."""
     named = None if args.node == ALL else read_nodes(args.node)
     argv = args.argv[1:] if args.argv[:1] == ["--"] else args.argv
+    # Typed as for ssh, which hands its argument to a shell.
+    script = argv[0] if len(argv) == 1 and " " in argv[0] else None
     if not argv:
         raise UsageError("no command is given", hint="ssi exec NODE -- CMD…")
     if args.terminal and not os.isatty(0):
@@ -59,4 +65,8 @@ def run(args: argparse.Namespace) -> int:
         ramdisk=args.ramdisk, input=not args.no_input, terminal=args.terminal,
         within_s=args.timeout,
     )  # fmt: skip
-    return run_command(place, min(nodes), argv, manner)
+    status = run_command(place, min(nodes), argv, manner)
+    if status == NOT_FOUND and script:
+        better = shlex.join(["ssi", "exec", args.node, "--", "sh", "-c", script])
+        sys.stderr.write(f"ssi: hint: no shell reads the command; try: {better}\n")
+    return status

@@ -7,7 +7,7 @@ import argparse
 import time
 from typing import Any
 
-from ssi.cli.output import add_json, print_json, print_line
+from ssi.cli.output import add_json, print_json, print_line, talk
 from ssi.common.errors import SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client import ask
@@ -62,6 +62,8 @@ def run(args: argparse.Namespace) -> int:
         return 0
     if not clusters:
         print_line("No clusters have been found")
+        if kept := ", ".join(str(place.id) for place in list_kept()):
+            talk(f"Stopped, with their files kept: {kept}. `ssi start -c NUMBER` starts one again.")
         return 0
     from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
 
@@ -113,13 +115,15 @@ def _list_nodes(clusters: list[dict[str, Any]]) -> list[dict[str, str]]:
     ]  # fmt: skip
 
 
+def describe_target(published: dict[str, Any]) -> str:
+    """Return where a published port leads."""
+    where = f"node{published['node']}" if published["node"] else "the cluster's address"
+    return f"port {published['inner_port']} of {where}"
+
+
 def _list_published(clusters: list[dict[str, Any]]) -> list[dict[str, str]]:
     return [
-        {
-            "cluster": str(cluster["id"]), "port": one["port"],
-            "target": f"port {one['inner_port']} of "
-            + (f"node{one['node']}" if one["node"] else "the cluster's address"),
-        }
+        {"cluster": str(cluster["id"]), "port": one["port"], "target": describe_target(one)}
         for cluster in clusters
         for one in cluster["published"]
     ]  # fmt: skip

@@ -7,6 +7,7 @@ import argparse
 import difflib
 import importlib
 import os
+import re
 import signal
 import sys
 import warnings
@@ -48,6 +49,9 @@ VERBS = {
 }
 """The verbs and their summaries, in the order of `ssi -h`; each verb is a module here."""
 
+ELSEWHERE = {"status": "ls", "list": "ls", "shell": "exec", "ssh": "exec", "run": "exec"}
+"""Verbs of similar tools, and the verb that does their job here."""
+
 INTERRUPTED = 128 + signal.SIGINT
 
 
@@ -79,16 +83,28 @@ def make_parser(only: str | None = None) -> argparse.ArgumentParser:
 def _check_verb(words: Sequence[str]) -> None:
     """Raise UsageError for a first word that is no verb; argparse would only list them all."""
     if words and not words[0].startswith("-") and words[0] not in VERBS:
-        near = difflib.get_close_matches(words[0], VERBS, n=1)
+        near = [ELSEWHERE[words[0]]] if words[0] in ELSEWHERE else []
+        near = near or difflib.get_close_matches(words[0], VERBS, n=1)
         raise UsageError(
             f"there is no verb {words[0]!r}",
             hint=f"did you mean `ssi {near[0]}`?" if near else "`ssi -h` lists them",
         )
 
 
+def _translate(words: Sequence[str]) -> list[str]:
+    """Return `words` with the forms that argparse cannot read rewritten: help VERB, kill -9."""
+    match words:
+        case ["help", *verb]:
+            return [*verb[:1], "-h"]
+        case ["kill", *rest]:
+            return ["kill", *(re.sub("^-([0-9]+|[A-Z][A-Z0-9]+)$", r"-s\1", word) for word in rest)]
+    return list(words)
+
+
 def _run(words: Sequence[str]) -> int:
     skipped = 0 if not words or not words[0].startswith("-H") else 1 + (words[0] == "-H")
-    rest = words[skipped:]
+    rest = _translate(words[skipped:])
+    words = [*words[:skipped], *rest]
     _check_verb(rest)
     args = make_parser(rest[0] if rest and rest[0] in VERBS else None).parse_args(words)
     if args.H or CHARTER.exists():

@@ -5,6 +5,8 @@
 0.0.0.0:8080:80   from other machines, too
 5353:53/udp       a port for UDP
 [::1]:8080:80     to port 80 of the cluster's IPv6 address
+
+Without ports, the command lists the published ports.
 """
 
 from __future__ import annotations
@@ -12,7 +14,8 @@ from __future__ import annotations
 import argparse
 import re
 
-from ssi.cli.output import add_json, print_json
+from ssi.cli.ls import describe_target
+from ssi.cli.output import add_json, print_json, print_line
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
 from ssi.host.cluster.client import ask
@@ -21,7 +24,7 @@ from ssi.host.net.published import Published
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("words", metavar="[CLUSTER] [ADDR:]PORT[:CLUSTERPORT]", nargs="+")
+    parser.add_argument("words", metavar="[CLUSTER] [ADDR:]PORT[:CLUSTERPORT]", nargs="*")
     parser.add_argument("--remove", action="store_true",
                         help="have these ports lead nowhere; their connections end")  # fmt: skip
     cluster_option(parser)
@@ -33,7 +36,7 @@ def _split(args: argparse.Namespace) -> tuple[int | None, list[str]]:
 
     A port can look like a cluster number. Such a word is a port if it stands alone or -c is given.
     """
-    first, *others = args.words
+    first, *others = args.words or [""]
     if args.cluster is None and others and re.fullmatch("1[0-9]{4}", first):
         return parse_cluster(first), others
     return args.cluster, args.words
@@ -42,6 +45,8 @@ def _split(args: argparse.Namespace) -> tuple[int | None, list[str]]:
 def run(args: argparse.Namespace) -> int:
     """Publish the ports, or take them away."""
     cluster, ports = _split(args)
+    if args.remove and not ports:
+        raise UsageError("no port is named", hint="`ssi publish` lists the ports")
     for text in ports:
         if "@" in text:
             raise UsageError(
@@ -49,7 +54,11 @@ def run(args: argparse.Namespace) -> int:
                 hint="ports that lead to a node are given to `ssi start`",
             )
         Published.from_text(text)
-    answer = ask(choose_running(cluster), {"do": "publish", "ports": ports, "remove": args.remove})
+    request = {"do": "publish", "ports": ports, "remove": args.remove}
+    answer = ask(choose_running(cluster), request if ports else {"do": "status"})
     if args.json:
         print_json(answer["published"])
+    elif not ports:
+        for one in answer["published"]:
+            print_line(f"{one['port']} leads to {describe_target(one)}")
     return 0

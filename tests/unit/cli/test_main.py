@@ -44,11 +44,31 @@ def test_exec_does_without_asyncio() -> None:
 
 @pytest.mark.parametrize(
     ("word", "hint"),
-    [("stat", "did you mean `ssi start`?"), ("frobnicate", "`ssi -h` lists them")],
-)
+    [("stat", "did you mean `ssi start`?"), ("status", "did you mean `ssi ls`?"),
+     ("frobnicate", "`ssi -h` lists them")],
+)  # fmt: skip
 def test_a_word_that_is_no_verb(word: str, hint: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([word]) == 2
     assert capsys.readouterr().err == f"ssi: there is no verb {word!r}\nssi: hint: {hint}\n"
+
+
+@pytest.mark.parametrize(("words", "usage"), [([], "ssi [-h]"), (["rm"], "ssi rm ")])
+def test_help_is_a_verb(words: list[str], usage: str, capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="0"):
+        main(["help", *words])
+    assert capsys.readouterr().out.startswith(f"usage: {usage}")
+
+
+def test_ls_mentions_stopped_clusters(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for name in ("XDG_STATE_HOME", "XDG_RUNTIME_DIR"):
+        monkeypatch.setenv(name, str(tmp_path))
+    (tmp_path / "ssi/10002").mkdir(parents=True)
+    assert main(["ls"]) == 0
+    said = capsys.readouterr()
+    assert said.out == "No clusters have been found\n"
+    assert said.err.startswith("Stopped, with their files kept: 10002.")
 
 
 def test_the_version_is_the_projects() -> None:

@@ -68,10 +68,14 @@ async def _attach(place: ClusterPlace, node: int) -> End:
         leaving = asyncio.create_task(session.left.wait())
         loop.add_signal_handler(signal.SIGWINCH, session.tell_size)
         try:
-            with contextlib.suppress(PermissionError):  # standard input is a file
-                loop.add_reader(0, session.type)
             await asyncio.sleep(0)  # the request first
             session.tell_size()
+            try:
+                loop.add_reader(0, session.type)
+            except PermissionError:  # a file, which epoll refuses because it is always readable
+                while not session.left.is_set() and not talking.done():
+                    session.type()
+                    await asyncio.sleep(0)
             await asyncio.wait({talking, leaving}, return_when=asyncio.FIRST_COMPLETED)
             if not talking.done() or not talking.result().get("lost"):
                 return End.LEFT
