@@ -136,6 +136,8 @@ int our_openat(int fd, const char *path, int flags, mode_t mode)
 	FIND_NEXT(openat);
 	if (is_by_handle(path))
 		return open_by_handle(path, flags);
+	if (is_by_inode(path))
+		return open_by_inode(path, flags);
 	opened = next(fd, choose_path(path, room), flags, mode);
 	return opened < 0 || strcmp(slash ? slash + 1 : path, MOUNTS) ? opened : hide_devices(opened);
 }

@@ -14,6 +14,7 @@
 #ifndef SSI_WAITS_H
 #define SSI_WAITS_H
 
+#include <search.h>
 #include <time.h>
 
 #include "traced.h"
@@ -65,25 +66,55 @@ static void note_wait(pid_t pid)
 	}
 }
 
-/* Makes the wait of a thread end at its original deadline. */
-static void limit_wait(pid_t pid)
+struct deadline {
+	long thread;
+	int64_t until;
+};
+
+static int compare_threads(const void *first, const void *second)
 {
-	const int limit = open_proc(pid, WAIT_LEFT, O_WRONLY);
-	FILE *list = fopen(WAITS, "re");
-	char line[WAIT_LINE];
+	const struct deadline *one = first, *other = second;
 
-	while (limit >= 0 && list && fgets(line, sizeof(line), list)) {
-		char *end;
-		const long thread = strtol(line, &end, 10);
-		const int64_t until = strtoll(end, NULL, 10), left = until - read_real();
+	return (one->thread > other->thread) - (one->thread < other->thread);
+}
 
-		if (thread == pid && until >= 0)
-			(void)dprintf(limit, "%" PRId64, left > 0 ? left : 0);
+/* Returns the end of a thread's wait, or NULL. The list is read once: it has a line for each thread. */
+static const struct deadline *find_deadline(pid_t pid)
+{
+	static void *tree;
+	static bool is_read;
+	FILE *list = is_read ? NULL : fopen(WAITS, "re");
+	const struct deadline wanted = { .thread = pid };
+	struct deadline *one, **found;
+	char line[WAIT_LINE], *end;
+
+	is_read = true;
+	while (list && fgets(line, sizeof(line), list) && (one = malloc(sizeof(*one)))) {
+		one->thread = strtol(line, &end, 10);
+		one->until = strtoll(end, NULL, 10);
+		if (one->until >= 0 && (found = tsearch(one, &tree, compare_threads)))
+			*found = one;
+		else
+			free(one);
 	}
 	if (list)
 		(void)fclose(list);
-	if (limit >= 0)
-		(void)close(limit);
+	found = tfind(&wanted, &tree, compare_threads);
+	return found ? *found : NULL;
+}
+
+/* Makes the wait of a thread end at its original deadline. */
+static void limit_wait(pid_t pid)
+{
+	const struct deadline *deadline = find_deadline(pid);
+	const int limit = deadline ? open_proc(pid, WAIT_LEFT, O_WRONLY) : -1;
+	int64_t left;
+
+	if (limit < 0)
+		return;
+	left = deadline->until - read_real();
+	(void)dprintf(limit, "%" PRId64, left > 0 ? left : 0);
+	(void)close(limit);
 }
 
 static bool is_before_call(pid_t pid)

@@ -73,6 +73,7 @@ class Notices:
         self._taken: dict[int, int] = {}
         """The number of the last events from each node: a request may arrive twice."""
         ics.serve("notices", self._answer)
+        ics.serve("notices-missed", self._answer_missed)
 
     async def run(self) -> None:
         """Carry notices, once the root is mounted, until cancelled."""
@@ -124,6 +125,11 @@ class Notices:
             await self._mounted.wait()
             self._taken[call.node] = number
             await asyncio.to_thread(self._write_events, call.node, data)
+        return {}
+
+    async def _answer_missed(self, _: Call) -> Message:
+        """Give the watchers here IN_Q_OVERFLOW: one of them has missed events during its move."""
+        await self._tell_missed()
         return {}
 
     def _write_events(self, node: int, data: bytes) -> None:

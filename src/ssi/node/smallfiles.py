@@ -19,11 +19,8 @@ def read_bytes(path: str | os.PathLike[str]) -> bytes:
     """Return the contents of a file; raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        data = os.read(fd, _AT_ONCE)
         # Files of /proc come in pieces, and do not know how long they are.
-        while more := os.read(fd, _AT_ONCE):
-            data += more
-        return data
+        return b"".join(iter(lambda: os.read(fd, _AT_ONCE), b""))
     finally:
         os.close(fd)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from ssi.node.migration import obstacles, sharing
+from ssi.node.migration import obstacles
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.holding import find_stop
 from ssi.node.migration.obstacles import NAMESPACES, Usual, check_right, list_obstacles
@@ -192,19 +192,29 @@ def test_a_table_that_a_child_has_as_well(
     check_shared(CLONE.format(flags=flags), words, monkeypatch)
 
 
+def test_one_reason_for_all_processes_that_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    code = "a, b = mmap.mmap(-1, 4096), os.eventfd(0)" + "\nif not os.fork(): signal.pause()" * 3
+    with running(code) as process:
+        listed = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()
+        children = sorted(map(int, listed.split()))
+        monkeypatch.setattr(descriptors, "origin_of", lambda pid: int(pid in children))
+        found = list_obstacles(process.pid, usual())
+        os.killpg(process.pid, signal.SIGKILL)
+    assert found == [
+        f"descriptor 3 is an eventfd that process {children[0]} and 2 more have as well",
+        f"the process shares anonymous memory with process {children[0]} and 2 more",
+    ]
+
+
 def check_shared(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an object shared with a child keeps a process from moving until the child ends."""
     with running(code) as process:
         child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
-        monkeypatch.setattr(sharing, "origin_of", lambda pid: int(pid == child))
+        monkeypatch.setattr(descriptors, "origin_of", lambda pid: int(pid == child))
         wait_until(lambda: sleeps(child), "the child has done its part")
         assert list_obstacles(process.pid, usual()) == (
             [words.format(child=child)] if words else []
         )
-        # A table cannot have become shared since the first check.
-        is_object = words and "its " not in words
-        with pytest.raises(CannotMove) if is_object else contextlib.nullcontext():
-            sharing.check_held(process.pid)
         os.kill(child, signal.SIGKILL)
         wait_until(lambda: state_of(child) == "Z", "the child has ended")
         assert list_obstacles(process.pid, usual()) == []

@@ -51,6 +51,20 @@ def test_an_epoll_of_what_is_open_elsewhere() -> None:
         os.waitpid(process, 0)
 
 
+def test_an_epoll_of_many_descriptors_with_new_numbers() -> None:
+    before = find()
+    with select.epoll() as waiting:
+        counters = [os.eventfd(0) for _ in range(200)]
+        kept = [os.dup(fd) for fd in reversed(counters)]
+        for fd in counters:
+            waiting.register(fd, select.EPOLLIN)
+            os.close(fd)
+        found = find()
+        for fd in kept:
+            os.close(fd)
+    assert found == before
+
+
 def test_the_other_end_of_a_pipe_is_under_way() -> None:
     one, other = socket.socketpair()
     reader, writer = os.pipe()

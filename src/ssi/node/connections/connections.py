@@ -165,6 +165,8 @@ class Connections:
         """
         its = sockets.list_of(pid).values()
         ports = sorted({one.port for one in its if one.listens})
+        if ports != list(self.list_of(move).ports):
+            raise OSError(errno.EAGAIN, "the process has just opened or closed a port")
         if _count_waiting(pid, ports, Protocol.TCP):
             raise OSError(errno.EAGAIN, "the process has not accepted some of them yet")
         connections = list(self._connect(its))

@@ -61,6 +61,10 @@ class Ways:
             for name in "accept_local", "route_localnet":
                 (SYSCTL / "ipv4/conf" / interface / name).write_text("1")
         (SYSCTL / "ipv6/conf/all/forwarding").write_text("1")
+        # A socket takes its segment size from the loopback's route. IPv4 lowers the size when the
+        # first packet is too large for the network; IPv6 does not.
+        mtu = (SYSCTL / "ipv6/conf" / self._interface / "mtu").read_text()
+        (SYSCTL / "ipv6/conf/lo/mtu").write_text(mtu)
         # For both families. A kernel that finds a packet's socket before its route takes the route
         # that the socket remembers, whatever the mark is, and passes no such packet on.
         (SYSCTL / "ipv4/ip_early_demux").write_text("0")

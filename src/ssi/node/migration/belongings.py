@@ -8,6 +8,7 @@ and held. A file's handle (name_to_handle_at) is unique, even when the inode is 
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import ctypes
 import dataclasses
@@ -162,9 +163,10 @@ class Belongings:
         for fd, file in now.descriptors.items():
             if fd not in others:
                 _check_same(self.descriptors.get(fd), file)
+        saved = sorted(self.mappings, key=lambda one: one[0])
         for begin, _, file in now.mappings:
-            was = (one for first, end, one in self.mappings if first <= begin < end)
-            _check_same(next(was, None), file)
+            index = bisect.bisect_right(saved, begin, key=lambda one: one[0]) - 1
+            _check_same(saved[index][2] if index >= 0 and begin < saved[index][1] else None, file)
 
 
 def _check_same(was: File | None, now: File | None) -> None:

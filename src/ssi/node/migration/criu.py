@@ -68,6 +68,12 @@ OWN_FILES = "/run/ssi/proc/self/fd"
 """In the kernel's own procfs: the cluster's /proc treats a process that has come home as foreign
 for a second."""
 
+BY_INODE = ".ssi-inode:"
+"""In the images, with a number before a path: the inode that the path must lead to
+(native/criu/nameless.h)."""
+_BY_INODE = re.compile(rf"{re.escape(BY_INODE)}\d+")
+_NOT_THERE = re.compile(rf"{_BY_INODE.pattern}(.*) on restore: (?:No such file|Stale file handle)")
+
 IMAGES = 3
 """CRIU's descriptor of the images' folder, which is outside CRIU's mount namespace."""
 
@@ -82,6 +88,10 @@ class CannotMove(SsiError):
         """`number` is the errno that a writer of /proc/PID/goto receives."""
         super().__init__(message, hint=hint)
         self.number = number
+
+
+class Changed(CannotMove):
+    """The process or its surroundings have changed during the move: another try may succeed."""
 
 
 def environment(move: str) -> dict[str, str]:
@@ -199,5 +209,7 @@ def read_errors(folder: Path) -> str:
     except OSError:
         return "CRIU did not start"
     errors = re.findall(r"Error \([^)]*\): (.*)", text)
-    useful = [line for line in errors if "FAILED" not in line]
+    if lost := _NOT_THERE.search(text):
+        return f"its file {lost[1]} was renamed or removed during the move"
+    useful = [_BY_INODE.sub("", line) for line in errors if "FAILED" not in line]
     return "; ".join(dict.fromkeys(useful)) or "CRIU failed"

@@ -7,7 +7,7 @@ import dataclasses
 import enum
 import json
 import secrets
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -71,6 +71,8 @@ class Departure(Course):
     takes_place: bool = False
     """The target gives up a placeholder: if the restore fails, the parent sees the process end."""
     children: Sequence[Child] = ()
+    shared: Collection[int] = ()
+    """The descriptors whose files or peers other processes had when the process was frozen."""
     plan: Plan = Plan()
 
     @property

@@ -23,10 +23,10 @@ from ssi.node.connections.connections import Connections
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics, Stream
 from ssi.node.migration import landing, pagers, threads
-from ssi.node.migration.criu import CannotMove, Way
+from ssi.node.migration.criu import CannotMove, Changed, Way
 from ssi.node.migration.departure import DECIDED, Departure, Stage
 from ssi.node.migration.dumps import FOLDER, STAYS, Dumps
-from ssi.node.migration.files import Files
+from ssi.node.migration.files import Files, find_shared
 from ssi.node.migration.handover import Handover
 from ssi.node.migration.obstacles import Obstacles, check_right, find_lost, raise_refusal
 from ssi.node.migration.watched import (
@@ -49,6 +49,8 @@ EXECUTES_S = 0.5
 """A child that has not begun its own program by then goes on with its parent's."""
 REMEMBERED = 1000
 TRIES = 3
+CHANGES = 4
+"""A move begins again so many times if the process has changed meanwhile."""
 
 
 class Departures:
@@ -154,9 +156,18 @@ class Departures:
                 if before.resumed and before.goes_on and before.target == target:
                     return
             if target != self._places.node:
-                await self._move(pid, target, whole=whole)
+                await self._move_patiently(pid, target, whole=whole)
         finally:
             self._wanted.discard(pid)
+
+    async def _move_patiently(self, pid: int, target: int, *, whole: bool) -> None:
+        """Move a process, and begin again if the process has changed meanwhile."""
+        for _ in range(CHANGES):
+            try:
+                return await self._move(pid, target, whole=whole)
+            except Changed as error:
+                logger.info("process %d: %s; the move begins again", pid, error)
+        return await self._move(pid, target, whole=whole)
 
     async def _move(self, pid: int, target: int, *, whole: bool) -> None:
         """Return when the process runs on the target; raises CannotMove, ProcessLookupError."""
@@ -260,7 +271,7 @@ class Departures:
             raise CannotMove(
                 f"the process has not accepted {waiting} connections", number=errno.EAGAIN
             )
-        dump.prepare = functools.partial(self._hold_connections, departure)
+        dump.prepare = functools.partial(self._inspect_frozen, departure)
         dump.begin(connection)
         refused = asyncio.ensure_future(stream.answer())
         is_dumped = False
@@ -278,12 +289,21 @@ class Departures:
                     connection.shutdown(socket.SHUT_RDWR)
             await dump.criu.wait_end()
 
-    def _hold_connections(self, departure: Departure) -> None:
-        """Keep the TCP packets for the process from now on: the process is frozen."""
+    async def _inspect_frozen(self, departure: Departure) -> None:
+        """Find the facts on which the move rests, and hold the packets back; raises CannotMove.
+
+        The process ran after the first inspection. A frozen process shares nothing new, so CRIU
+        reads the final state of each object that is private now. Another object may look private
+        later, when its other users have changed it and gone.
+        """
+        pid = departure.pid
+        if found := await self._obstacles.find(pid, tracer=departure.dump.criu.pid):
+            raise Changed("; ".join(found), number=errno.EBUSY)
+        departure.shared = await asyncio.to_thread(find_shared, pid)
         try:
-            self._connections.hold(departure.move, departure.pid)
+            self._connections.hold(departure.move, pid)
         except OSError as error:
-            raise CannotMove(f"its connections: {error}", number=errno.EAGAIN) from error
+            raise Changed(f"its connections: {error}", number=errno.EAGAIN) from error
 
     # -- departures that an earlier ssid began ---------------------------------------------------
 

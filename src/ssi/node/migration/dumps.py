@@ -18,7 +18,7 @@ from ssi.node import faults
 from ssi.node.migration import criu
 from ssi.node.migration.barrier import Answer, Barrier, Question, Verdict
 from ssi.node.migration.course import Course
-from ssi.node.migration.criu import CannotMove, Way
+from ssi.node.migration.criu import CannotMove, Changed, Way
 from ssi.node.migration.locks import end_takers
 from ssi.node.migration.pagers import Pagers
 from ssi.node.migration.watched import (
@@ -73,8 +73,8 @@ class Dump(Course):
     stage: enum.IntEnum = dataclasses.field(default=Stage.RUNS, kw_only=True)
     line: socket.socket | None = None
     """The connection for the images."""
-    prepare: Callable[[], None] | None = None
-    """Called when the process is frozen, before CRIU writes anything; raises CannotMove."""
+    prepare: Callable[[], Awaitable[None]] | None = None
+    """Called when the process is frozen, before CRIU reads anything; raises CannotMove."""
     refusal: CannotMove | None = None
     answer: Answer = STAYS
     """The verdict on the process, for CRIU."""
@@ -144,16 +144,17 @@ class Dump(Course):
                 (self.folder / DONE).touch()
             self.failure = -number
             self.reach(Stage.DONE)
-        return self._prepare() if question == Question.FROZEN else Answer(Verdict.GO_ON)
+        return await self._prepare() if question == Question.FROZEN else Answer(Verdict.GO_ON)
 
-    def _prepare(self) -> Answer:
+    async def _prepare(self) -> Answer:
         try:
             if self.prepare:
-                self.prepare()
+                await self.prepare()
         except CannotMove as error:
             self.refusal = error
-            return Answer(Verdict.REFUSED)
-        return Answer(Verdict.GO_ON)
+        except OSError as error:
+            self.refusal = Changed(f"the process could not be inspected: {error}")
+        return Answer(Verdict.REFUSED if self.refusal else Verdict.GO_ON)
 
 
 class Dumps:

@@ -12,13 +12,14 @@ import contextlib
 import dataclasses
 import errno
 import os
+import select
 import socket
 import stat
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from ssi.common.wire import Message
-from ssi.node.migration import nameless, rewrite, sharing, sockets
+from ssi.node.migration import nameless, rewrite, sockets
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.rewrite import FileType
 from ssi.node.migration.wishes import File
@@ -35,9 +36,10 @@ from ssi.node.relay.relays import Relays
 from ssi.node.relay.saved import Saved, pass_descriptors, path_of
 
 STAYS = frozenset({FileType.TTY, FileType.FIFO, FileType.EXTERNAL})
-"""Files of these types stay with the ghost, where the process was started. So does a pipe that
-other processes have open too, and a socket whose other end another process has. The target opens a
-file with a shared position on the root, with that position."""
+"""Files of these types stay with the ghost, where the process was started."""
+STAYS_SHARED = frozenset({FileType.PIPE, FileType.UNIX, FileType.REGULAR})
+"""So does a pipe that other processes have open too, and a socket whose other end another process
+has. The target opens a file with a shared position on the root, with that position."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -62,19 +64,20 @@ class Files:
         self._device = device
         self.relays = relays
 
-    async def sort(self, pid: int, body: Body | None, folder: Path, keeper: str) -> Sorted:
+    async def sort(
+        self, pid: int, body: Body | None, folder: Path, keeper: str, shared: Collection[int]
+    ) -> Sorted:
         """Sort the descriptors of a process, and rewrite its images in `folder` to match.
 
-        The ghost with the id `keeper` gets the descriptors that stay. Raises CannotMove.
+        The ghost with the id `keeper` gets the descriptors that stay; `shared` is the result of
+        `find_shared`. Raises CannotMove.
         """
-        await asyncio.to_thread(sharing.check_held, pid)
         entries: set[int] = set()
         found = Sorted()
         files = rewrite.list_files(folder)
-        shared = await asyncio.to_thread(_find_shared, pid, files)
-        halves = await asyncio.to_thread(_find_halves, pid, files)
+        halves = {fd for fd in shared if files[fd][1] == FileType.UNIX}
         for fd, (entry, kind) in files.items():
-            if entry in entries or not (kind in STAYS or fd in shared or fd in halves):
+            if entry in entries or not (kind in STAYS or (kind in STAYS_SHARED and fd in shared)):
                 continue
             entries.add(entry)
             flags, differs = flags_of(pid, fd), Message()
@@ -173,31 +176,48 @@ def _list_remote(pids: Collection[int]) -> list[tuple[int, int]]:
     return [(pid, fd) for pid in pids for fd, name in list_open(pid) if name == PATH]
 
 
-def _find_shared(pid: int, files: Mapping[int, tuple[int, int]]) -> set[int]:
-    """Return the descriptors of shared pipes, and of files with a shared position."""
-    kinds = {
-        fd: kind for fd, (_, kind) in files.items()
-        if kind == FileType.PIPE or (kind == FileType.REGULAR and _has_position(pid, fd))
-    }  # fmt: skip
-    return {
-        fd for fd, others in find_sharers(pid, kinds).items()
-        if (kinds[fd] == FileType.PIPE and others)
-        or any(is_same(pid, fd, *other) for other in others)
-        or (kinds[fd] == FileType.REGULAR and positions.find_of(pid, fd))
-    }  # fmt: skip
+def find_shared(pid: int) -> set[int]:
+    """Return the descriptors of a frozen process whose state other processes can change.
+
+    These are shared pipes, sockets with a foreign peer, and files with a shared position.
+    """
+    pipes: dict[str, list[int]] = {}
+    inodes: dict[int, int] = {}
+    files = []
+    for fd, name in list_open(pid):
+        status = Path(f"/proc/{pid}/fd/{fd}").stat()
+        if name.startswith("pipe:"):
+            pipes.setdefault(name, []).append(fd)
+        elif name.startswith("socket:"):
+            inodes[fd] = status.st_ino
+        elif stat.S_ISREG(status.st_mode):
+            files.append(fd)
+    sharers = find_sharers(pid, [*files, *(fds[0] for fds in pipes.values())])
+    found = set(_find_halves(inodes))
+    for fds in pipes.values():
+        if sharers[fds[0]] or _has_foreign_end(pid, fds):
+            found.update(fds)
+    for fd in files:
+        if any(is_same(pid, fd, *other) for other in sharers[fd]) or positions.find_of(pid, fd):
+            found.add(fd)
+    return found
 
 
-def _has_position(pid: int, fd: int) -> bool:
-    return stat.S_ISREG(Path(f"/proc/{pid}/fd/{fd}").stat().st_mode)
+def _has_foreign_end(pid: int, fds: Sequence[int]) -> bool:
+    """Tell whether a pipe has an open end that is not among these descriptors.
+
+    The kernel also counts an end that no process shows, such as one in transit in a socket.
+    """
+    modes = {flags_of(pid, fd) & os.O_ACCMODE for fd in fds}
+    if modes not in ({os.O_RDONLY}, {os.O_WRONLY}):
+        return False
+    with duplicated(pid, fds[0]) as mine:
+        closed = select.poll()
+        closed.register(mine, select.POLLHUP | select.POLLERR)
+        return not closed.poll(0)
 
 
-def _find_halves(pid: int, files: Mapping[int, tuple[int, int]]) -> set[int]:
-    """Return the descriptors of sockets whose other end another process has."""
-    inodes = {
-        fd: Path(f"/proc/{pid}/fd/{fd}").stat().st_ino
-        for fd, (_, kind) in files.items() if kind == FileType.UNIX
-    }  # fmt: skip
-    return {
-        fd for fd, inode in inodes.items()
-        if sockets.ask_unix(inode).is_half(inodes.values())
-    }  # fmt: skip
+def _find_halves(inodes: dict[int, int]) -> Iterator[int]:
+    """Yield the descriptors of sockets whose other end another process has."""
+    own = set(inodes.values())
+    return (fd for fd, inode in inodes.items() if sockets.ask_unix(inode).is_half(own))

@@ -15,7 +15,7 @@ import logging
 import os
 import signal
 import socket
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Collection
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, SsiError
@@ -24,9 +24,9 @@ from ssi.common.wire import Message
 from ssi.node import faults
 from ssi.node.connections.connections import Connections
 from ssi.node.ics.ics import Stream
-from ssi.node.migration import dumps, nameless, pagers, rewrite, transfer
+from ssi.node.migration import dumps, nameless, pagers, rewrite, transfer, unfit
 from ssi.node.migration.barrier import Answer, Verdict
-from ssi.node.migration.criu import CannotMove, Way
+from ssi.node.migration.criu import CannotMove, Changed, Way
 from ssi.node.migration.departure import DECIDED, Departure, Plan, Stage
 from ssi.node.migration.files import Files, Sorted, refuse_descriptors
 from ssi.node.migration.locks import list_locks
@@ -40,6 +40,13 @@ from ssi.node.process.jobcontrol import list_ancestors, parent_of
 from ssi.node.processes import read_stat
 
 logger = logging.getLogger(__name__)
+
+
+def _has_events(pid: int, watches: Collection[int]) -> bool:
+    """Tell whether a held process has inotify events, which CRIU does not take along."""
+    with contextlib.suppress(OSError):  # the process has been killed
+        return any(unfit.has_unread(pid, fd) for fd in watches)
+    return False
 
 
 class Handover:
@@ -59,9 +66,13 @@ class Handover:
     ) -> None:
         """Have the target restore and run the held process; raises SsiError."""
         wishes = await self._make_ready(departure)
+        files = rewrite.list_files(departure.folder)
+        watches = [fd for fd, (_, kind) in files.items() if kind == rewrite.FileType.INOTIFY]
         departure.save()
         try:
             await self._send(departure, connection)
+            if _has_events(departure.pid, watches):
+                raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
             faults.hit("departure-sent", departure.dump.criu.pid)
             if departure.goes_home or departure.takes_place:
                 await departure.dump.hold()
@@ -72,6 +83,10 @@ class Handover:
         except SsiError:
             await self.look_after_ghost(departure)
             raise
+        if _has_events(departure.pid, watches):
+            # The events may be older than the target's watches, and it is too late to refuse.
+            with contextlib.suppress(NodeLost):
+                await self._asking.ask(departure.target, "notices-missed", {})
         faults.hit("departure-ready", departure.dump.criu.pid)
         await self.decide(departure)
         faults.hit("departure-committed", departure.dump.criu.pid)
@@ -83,7 +98,7 @@ class Handover:
         """Plan the ghost that stays here, and rewrite the images for the target."""
         pid, body, folder = departure.pid, departure.body, departure.folder
         departure.children = self._family.list_children(pid)
-        found = await self._files.sort(pid, body, folder, departure.keeper)
+        found = await self._files.sort(pid, body, folder, departure.keeper, departure.shared)
         there = [body] if body and departure.goes_home else list(found.owners.values())
         owner = next((one for one in there if one.home == departure.target), None)
         left = await self._files.list_left(pid, owner) if owner else []
@@ -91,6 +106,7 @@ class Handover:
         if departure.dump.way == Way.LATER:
             pagers.add_following(folder, pid)
         await asyncio.to_thread(nameless.find_names, pid, folder)
+        await asyncio.to_thread(nameless.add_inodes, pid, folder)
         departure.plan = self._plan(departure, found)
         group, session, tty = (int(field) for field in read_stat(pid)[2:5])
         parent = self._parent_of(departure)

@@ -33,10 +33,12 @@ def find_link(pid: int, path: str, inode: int) -> str:
 
 def find_obstacles(pid: int) -> Iterator[str]:
     """Yield an obstacle for each unlinked file whose remaining names are in other folders."""
+    seen = set()
     for link in (*Path(f"/proc/{pid}/fd").iterdir(), *Path(f"/proc/{pid}/map_files").iterdir()):
         try:
             path = os.readlink(link)
-            if path.endswith(DELETED):
+            if path.endswith(DELETED) and path not in seen:
+                seen.add(path)
                 status = link.stat()
                 if stat.S_ISREG(status.st_mode) and status.st_nlink:
                     find_link(pid, path, status.st_ino)

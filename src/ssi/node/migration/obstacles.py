@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The obstacles that keep a process of this node from moving, in words for its user.
 
-ssid finds these obstacles by inspection, before the process is frozen. CRIU reports later the
-obstacles that only CRIU can find, and the process stays then, too.
+ssid finds these obstacles by inspection: first while the process runs, so that a refusal does not
+disturb the process, and again when CRIU has frozen the process. CRIU reports later the obstacles
+that only CRIU can find, and the process stays then, too.
 """
 
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import dataclasses
 import errno
@@ -17,6 +19,8 @@ import os
 import re
 import socket
 import stat
+import threading
+import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
@@ -46,7 +50,8 @@ from ssi.node.waiting import by_own_thread
 
 KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
 
-WITHIN_S = 5.0
+STILL_S = 5
+"""An inspection that has used no CPU time for so long waits for the root."""
 MOST = 20
 MOST_LOOKS = 10
 NAMESPACES = {
@@ -83,6 +88,8 @@ class Usual:
     namespaces: Mapping[str, Collection[int]]
     """The inodes of their namespaces, by names as in NAMESPACES."""
     filters: int = 1
+    tracer: int = 0
+    """The CRIU that has frozen the process."""
 
 
 class Inquiry:
@@ -126,10 +133,11 @@ class Obstacles(Inquiry):
         self._places = places
         self._connections = connections
 
-    async def find(self, pid: int, *, to_leave: bool = True) -> list[str]:
+    async def find(self, pid: int, *, to_leave: bool = True, tracer: int = 0) -> list[str]:
         """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove.
 
-        `to_leave` is false for a process that is only to be saved.
+        `to_leave` is false for a process that is only to be saved. `tracer` is the CRIU that
+        has frozen the process.
         """
         body = self._places.bodies.find(pid)
         pinned = []
@@ -137,17 +145,12 @@ class Obstacles(Inquiry):
             pinned.append(f"the process is pinned ({command})")
         if to_leave and family.is_pinned(pid):
             pinned.append(KEPT_ALIVE)
-        if found := await threads.find_obstacles(pid):
+        if not tracer and (found := await threads.find_obstacles(pid)):
             return pinned + found
-        try:
-            # The inspection may block on the memory of a process for as long as the root blocks.
-            async with asyncio.timeout(WITHIN_S):
-                look = functools.partial(self._look, pid, to_leave=to_leave)
-                return _shorten(pinned + await by_own_thread(look))
-        except TimeoutError:
-            raise CannotMove("the process waits for the root", number=errno.EAGAIN) from None
+        look = functools.partial(self._look, pid, tracer, to_leave=to_leave)
+        return _shorten(pinned + await _run_unless_blocked(look))
 
-    def _look(self, pid: int, *, to_leave: bool) -> list[str]:
+    def _look(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
         if pid < RANGE or _is_kernels(pid):
             return [f"the process belongs to node{self._places.node} alone"]
         own = {name: {_inode(f"/proc/self/ns/{name}")} for name in NAMESPACES}
@@ -155,7 +158,7 @@ class Obstacles(Inquiry):
         for visitor in self._places.stand_ins.pids:
             with contextlib.suppress(OSError):
                 mounts.add(_inode(f"/proc/{visitor}/ns/mnt"))
-        usual = Usual({**own, "mnt": mounts})
+        usual = Usual({**own, "mnt": mounts}, tracer=tracer)
         if not to_leave:
             return list_obstacles(pid, usual, to_leave=False)
         return list_obstacles(pid, usual, self._find_ties)
@@ -166,6 +169,30 @@ class Obstacles(Inquiry):
             if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
                 found.append(f"descriptor {fd} is a FIFO, and this kernel lacks the feature fifos")
         return found
+
+
+async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:
+    """Run an inspection in a thread; raises CannotMove if the thread blocks.
+
+    The inspection may block on the memory of a process for as long as the root blocks.
+    """
+    clocks: list[int] = []
+
+    def run() -> list[str]:
+        clocks.append(time.pthread_getcpuclockid(threading.get_ident()))
+        return look()
+
+    task = asyncio.ensure_future(by_own_thread(run))
+    used: collections.deque[float] = collections.deque(maxlen=STILL_S)
+    try:
+        while not (await asyncio.wait([task], timeout=1))[0]:
+            with contextlib.suppress(OSError):  # the thread has just ended
+                used.extend(map(time.clock_gettime, clocks))
+            if len(used) == STILL_S and used[0] == used[-1]:
+                raise CannotMove("the process waits for the root", number=errno.EAGAIN)
+        return task.result()
+    finally:
+        task.cancel()
 
 
 def _shorten(found: list[str]) -> list[str]:
@@ -280,7 +307,7 @@ def _is_unlinked(status: os.stat_result) -> bool:
 
 def _describe_own(link: Path, status: os.stat_result) -> str:
     path = os.readlink(link)
-    if path.endswith(_DELETED) and _is_nameless(status):
+    if path.endswith(_DELETED) and _is_nameless(status) and status.st_dev == SYSROOT.stat().st_dev:
         return f"a folder that another node has renamed: {path.removesuffix(_DELETED)}"
     return f"this node's own: {path}"
 
@@ -289,7 +316,7 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
     fields = read_status(pid)
     if fields["State"][0] in "ZX":
         raise ProcessLookupError(errno.ESRCH, f"process {pid} has ended")
-    if tracer := int(fields["TracerPid"][0]):
+    if (tracer := int(fields["TracerPid"][0])) not in {0, usual.tracer}:
         yield f"process {tracer} traces this process"
     elif fields["State"][0] == "T" and (name := _FOR_THE_TERMINAL.get(find_stop(pid))):
         yield f"the process was stopped by {name} and waits for its turn at the terminal"

@@ -58,6 +58,7 @@ class FileType(enum.IntEnum):
     PIPE = 2
     FIFO = 3
     UNIX = 5
+    INOTIFY = 8
     TTY = 11
     EXTERNAL = 16
     TIMER = 17

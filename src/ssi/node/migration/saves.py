@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import dataclasses
 import errno
+import functools
 import logging
 import os
 import platform
@@ -29,7 +30,6 @@ from ssi.node.migration import (
     nameless,
     rewrite,
     room,
-    sharing,
     transfer,
 )
 from ssi.node.migration.barrier import Answer, Verdict
@@ -111,9 +111,9 @@ class Saves(Inquiry):
         self._ics = ics
         ics.serve("save", self._answer_save)
 
-    async def _find(self, pid: int) -> list[str]:
+    async def _find(self, pid: int, tracer: int = 0) -> list[str]:
         """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove."""
-        found = await self._obstacles.find(pid, to_leave=False)
+        found = await self._obstacles.find(pid, to_leave=False, tracer=tracer)
         return found or await asyncio.to_thread(lambda: list(find_losses(pid)))
 
     # -- on the caller's node --------------------------------------------------------------------
@@ -175,11 +175,12 @@ class Saves(Inquiry):
         if place is None:
             raise ProtocolError("a save without a port for the images")
         dump = self._dumps.load(pid)
+        dump.prepare = functools.partial(self._inspect_frozen, dump, caller)
         try:
             with await landing.connect(self._places.node, call.node, place) as connection:
                 dump.begin(connection)
                 await dump.wait_dumped()
-                about = await asyncio.to_thread(self._describe, dump, caller)
+                about = await asyncio.to_thread(self._describe, dump)
                 if not wire.get_flag(call.body, "hold"):
                     dump.decide(STAYS)
                 write_bytes(dump.folder / _ABOUT, wire.encode(about))
@@ -198,16 +199,17 @@ class Saves(Inquiry):
         if end and wire.get_flag(end, "kill"):
             dump.decide(Answer(Verdict.KILL))
 
-    def _describe(self, dump: Dump, caller: Caller) -> Saved:
-        """Return the description of a held process, and rewrite its images for a restart."""
-        # The process may have executed another program since the first check.
+    async def _inspect_frozen(self, dump: Dump, caller: Caller) -> None:
+        """Repeat the checks, as the process has run since; raises CannotMove."""
         check_owner(dump.pid, caller)
-        sharing.check_held(dump.pid)
+        if found := await self._find(dump.pid, dump.criu.pid):
+            raise CannotMove("; ".join(found), number=errno.EBUSY)
+
+    def _describe(self, dump: Dump) -> Saved:
+        """Return the description of a held process, and rewrite its images for a restart."""
         about = read_caller(dump.pid)
         belongings = Belongings.read(dump.pid)
         found = rewrite.list_files(dump.folder)
-        if more := list(find_losses(dump.pid)):
-            raise CannotMove("; ".join(more), number=errno.EBUSY)
         led = [fd for fd in found if is_terminal(dump.pid, fd)]
         clocks = rewrite.free_process(dump.pid, dump.folder)
         nameless.find_names(dump.pid, dump.folder)

@@ -33,7 +33,7 @@ def send_images(connection: socket.socket, folder: Path) -> None:
     # CRIU may have left the socket corked, so that data shorter than a frame waits.
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
     # Most images have a few bytes, and go in one write.
-    small = b""
+    small = bytearray()
     for text in sorted(os.listdir(folder)):
         if not text.endswith(SUFFIX):
             continue
@@ -44,7 +44,7 @@ def send_images(connection: socket.socket, folder: Path) -> None:
             small += read_bytes(path)
             continue
         connection.sendall(small)
-        small = b""
+        small.clear()
         with path.open("rb") as file:
             connection.sendfile(file, count=size)
     connection.sendall(small + _HEAD.pack(0, 0))

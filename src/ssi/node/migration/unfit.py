@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 import array
+import collections
 import contextlib
 import ctypes
 import errno
 import fcntl
+import functools
 import os
 import re
 import stat
@@ -16,10 +18,10 @@ import termios
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from ssi.node.process.descriptors import compare, find_sharers, flags_of, list_open
+from ssi.node.process.descriptors import OpenFiles, compare, find_sharers, flags_of, list_open
 from ssi.node.process.device import duplicated
 from ssi.node.root import SYSROOT
-from ssi.node.smallfiles import read_record, read_text
+from ssi.node.smallfiles import read_text
 
 _EPOLL, _INOTIFY = "anon_inode:[eventpoll]", "anon_inode:inotify"
 _POLLED = re.compile(r"tfd:\s*(\d+)")
@@ -39,30 +41,32 @@ _KERNELS = 1 << 47
 def find_obstacles(pid: int) -> Iterator[str]:
     """Yield such obstacles of a local process; raises FileNotFoundError."""
     targets = dict(list_open(pid))
+    ordered = OpenFiles(pid, targets)
     for fd, target in targets.items():
         with contextlib.suppress(FileNotFoundError):
             if target == _INOTIFY:
                 yield from _find_in_watch(pid, fd)
             elif target == _EPOLL:
-                yield from _find_in_epoll(pid, fd, targets)
+                yield from _find_in_epoll(pid, fd, ordered)
     yield from _find_in_flight(pid, targets)
     if _has_guarded_pages(pid):
         yield "the process has guarded pages (MADV_GUARD_INSTALL)"
 
 
 def _read_info(pid: int, fd: int) -> str:
-    return read_record(f"/proc/{pid}/fdinfo/{fd}")
+    return read_text(f"/proc/{pid}/fdinfo/{fd}")
 
 
 def _find_in_watch(pid: int, fd: int) -> Iterator[str]:
-    if _has_unread(pid, fd):
+    if has_unread(pid, fd):
         yield f"descriptor {fd} has unread news of watched files (inotify)"
     for kind, handle in _WATCHED.findall(_read_info(pid, fd)):
         if _is_link(int(kind, 16), bytes.fromhex(handle)):
             yield f"descriptor {fd} watches a symbolic link (inotify)"
 
 
-def _has_unread(pid: int, fd: int) -> bool:
+def has_unread(pid: int, fd: int) -> bool:
+    """Tell whether an inotify descriptor has events; raises OSError."""
     size = array.array("i", [0])
     with duplicated(pid, fd) as mine:
         fcntl.ioctl(mine, termios.FIONREAD, size)
@@ -85,23 +89,18 @@ def _is_link(kind: int, handle: bytes) -> bool:
         os.close(found)
 
 
-def _find_in_epoll(pid: int, fd: int, targets: Mapping[int, str]) -> Iterator[str]:
-    seen: list[str] = []
+def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
+    seen: collections.Counter[str] = collections.Counter()
     for polled in _POLLED.findall(_read_info(pid, fd)):
-        slot = struct.pack("=3I", fd, int(polled), seen.count(polled))
-        seen.append(polled)
+        slot = struct.pack("=3I", fd, int(polled), seen[polled])
+        seen[polled] += 1
+        compared = functools.partial(compare, pid, pid, _EPOLL_TARGET, second=slot)
         # The polled file still has its descriptor number, or has another number by now.
-        likely = [one for one in (int(polled), *targets) if one in targets]
-        if not any(_is_polled(pid, one, slot) for one in likely):
+        if compared(int(polled)) != 0 and ordered.find(compared) is None:
             yield (
                 f"descriptor {fd} waits for former descriptor {polled}, which another process "
                 "still has open (epoll)"
             )
-
-
-def _is_polled(pid: int, fd: int, slot: bytes) -> bool:
-    """Tell whether a descriptor is of the file that an epoll has in this slot."""
-    return compare(pid, pid, _EPOLL_TARGET, fd, slot) == 0
 
 
 def _find_in_flight(pid: int, targets: Mapping[int, str]) -> Iterator[str]:

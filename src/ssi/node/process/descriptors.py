@@ -8,13 +8,15 @@ operations go to the ghost's descriptor.
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import dataclasses
 import functools
+import itertools
 import os
 import socket
 import stat
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -31,6 +33,10 @@ MOST = 60
 MAX_FD = 2**20
 SAME_FILE = 0  # KCMP_FILE
 _KCMP = 312  # x86-64
+_ORDER = {0: 0, 1: -1}
+"""kcmp's results for "equal" and "less"."""
+_ROUNDS = 5
+"""A listing that changes while it is read is repeated so many times at most."""
 
 KEPT_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_NONBLOCK | os.O_DIRECTORY | os.O_PATH
 
@@ -160,7 +166,7 @@ def is_on_root(path: str, status: os.stat_result) -> bool:
             return False
         if path.startswith(SHARED_MEMORY):
             return True
-        found = Path(f"{SYSROOT}{path}").stat()
+        found = Path(f"{SYSROOT}{path}").lstat()
     except OSError:
         return False
     return (found.st_dev, found.st_ino) == (status.st_dev, status.st_ino)
@@ -183,6 +189,38 @@ def compare(pid: int, other: int, kind: int, first: int = 0, second: int | bytes
     return -1
 
 
+class OpenFiles:
+    """Descriptors of a process in the order of kcmp(2), for a binary search."""
+
+    def __init__(self, pid: int, fds: Iterable[int]) -> None:
+        self._pid = pid
+        self._fds = fds
+
+    @functools.cached_property
+    def _sorted(self) -> list[int]:
+        def order(first: int, second: int) -> int:
+            return _ORDER.get(compare(self._pid, self._pid, SAME_FILE, first, second), 1)
+
+        return sorted(self._fds, key=functools.cmp_to_key(order))
+
+    def find(self, compared: Callable[[int], int]) -> int | None:
+        """Return a descriptor for which `compared`, a call of `compare`, gives 0."""
+        index = bisect.bisect_left(self._sorted, 0, key=lambda fd: _ORDER.get(compared(fd), 1))
+        return next((fd for fd in self._sorted[index : index + 1] if compared(fd) == 0), None)
+
+
+def list_others(pid: int) -> Iterator[int]:
+    """Yield the other PIDs of nodes' ranges, also of children that are forked meanwhile."""
+    seen = {pid}
+    for _ in range(_ROUNDS):
+        listed = map(int, filter(str.isdigit, os.listdir("/proc")))
+        fresh = [other for other in listed if other not in seen and origin_of(other)]
+        if not fresh:
+            return
+        seen.update(fresh)
+        yield from fresh
+
+
 def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, int]]]:
     """Return the other processes, with their descriptors, that have the files of `fds` open.
 
@@ -192,10 +230,8 @@ def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, in
     for fd in fds:
         wanted.setdefault(os.readlink(f"/proc/{pid}/fd/{fd}"), []).append(fd)
     found: dict[int, list[tuple[int, int]]] = {fd: [] for fd in fds}
-    others = [int(name) for name in os.listdir("/proc") if name.isdigit()] if fds else []
-    for other in others:
-        if other == pid or not (origin_of(other) or other == os.getpid()):
-            continue
+    ssid = [] if pid == os.getpid() or origin_of(os.getpid()) else [os.getpid()]
+    for other in itertools.chain(ssid, list_others(pid)) if fds else ():
         for theirs, name in list_open(other):
             for fd in wanted.get(name, []):
                 found[fd].append((other, theirs))
@@ -204,11 +240,17 @@ def find_sharers(pid: int, fds: Collection[int]) -> dict[int, list[tuple[int, in
 
 def list_open(pid: int) -> list[tuple[int, str]]:
     """Return the descriptors of a process, each with its file's name in /proc."""
-    found = []
+    found: list[tuple[int, str]] = []
     with contextlib.suppress(OSError):
-        for name in os.listdir(f"/proc/{pid}/fd"):
-            with contextlib.suppress(OSError):
-                found.append((int(name), os.readlink(f"/proc/{pid}/fd/{name}")))
+        for _ in range(_ROUNDS):
+            names, found = os.listdir(f"/proc/{pid}/fd"), []
+            for name in names:
+                with contextlib.suppress(OSError):
+                    found.append((int(name), os.readlink(f"/proc/{pid}/fd/{name}")))
+            # A descriptor that has vanished may have got another number, as by dup2 and close.
+            # ssid's own listing always has one: that of the directory.
+            if len(found) == len(names) or pid == os.getpid():
+                break
     return found
 
 

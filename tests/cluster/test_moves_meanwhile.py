@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A move loses nothing, whatever the process and other processes do meanwhile."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from ssi.common.addresses import node_address
+from ssi.host.paths import TOP
+from support.clusters import run_in_ramdisk
+
+pytestmark = pytest.mark.reuses
+
+PROGRAM = (TOP / "tests/programs/meanwhile.py").read_text()
+
+PAUSE = """\
+cd /run/ssi/public; rm -f fault.reached /sysroot/root/changed; echo departure-{} wait >fault
+(for _ in $(seq 1200); do [ -e /sysroot/root/changed ] && break; sleep 0.05; done
+echo >fault.reached) </dev/null >/dev/null 2>&1 &
+"""
+
+CASES = [
+    ("pipe last", "dumped", "moved\nnode2 b'last'"),
+    ("pair last", "dumped", "moved\nnode2 b'last'"),
+    ("pair", "dumped", "moved\nnode2 b''"),
+    ("end_in_transit", "", "moved\nnode2 b'late'"),
+    ("position", "dumped", "moved\nnode2 b'second'"),
+    ("grown_file", "dumped", "moved\nnode2 b'old and more'"),
+    ("replaced_file", "dumped", r".*its file /root/\S+ was renamed or removed .*\nnode1 b'old'"),
+    ("passing_descriptor", "begun", "moved\nnode2 goes on"),
+    ("late_fork", "begun", r"descriptor \d+ is a TCP socket that process \d+ has .*\nnode1 True"),
+    ("event", "dumped", r"descriptor \d+ has unread news of .*\nnode1 created"),
+    ("event", "sent", "moved\nnode2 overflow"),
+    ("deleted_file", "", "moved\nnode2 b'end'"),
+    ("connection ::1", "", "moved\nnode2 has answered"),
+    (f"connection {node_address(1, ipv6=True)}", "", "moved\nnode2 has answered"),
+]
+
+
+@pytest.mark.parametrize(
+    ("case", "point", "outcome"), CASES, ids=[" ".join(case[:2]).strip() for case in CASES]
+)
+def test_a_move(trio, case, point, outcome):
+    if point:
+        assert run_in_ramdisk(trio, 1, PAUSE.format(point)).status == 0
+    said = trio.python(1, PROGRAM, *case.split())
+    assert re.fullmatch(outcome, said.strip()), repr(said)

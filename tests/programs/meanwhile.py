@@ -1,0 +1,249 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""meanwhile.py CASE [WORD...]: moves a child to node 2, and changes its surroundings meanwhile.
+
+Runs on node 1. Prints the outcome of `migrate`, then the child's node and the child's findings.
+"""
+
+import ctypes
+import os
+import select
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+REACHED, CHANGED = Path("/run/ssi/fault.reached"), Path("/root/changed")
+"""ssid waits at the point that the test has chosen; the test lets ssid go on."""
+IN_CREATE, IN_Q_OVERFLOW = 0x100, 0x4000
+WITHIN_S = 60
+
+libc = ctypes.CDLL(None)
+
+
+def wait_until(true):
+    deadline = time.monotonic() + WITHIN_S
+    while not true():
+        assert time.monotonic() < deadline
+        time.sleep(0.001)
+
+
+class Child:
+    """A process that runs a generator, up to the next `yield` at each `step`."""
+
+    def __init__(self, steps):
+        orders, self._orders = os.pipe()
+        answers, its_answers = os.pipe()
+        self.pid = os.fork()
+        if not self.pid:
+            os.close(self._orders)
+            os.close(answers)
+            for answer in steps:
+                os.write(its_answers, f"{os.uname().nodename} {answer}\n".encode())
+                if not os.read(orders, 1):
+                    break
+            os._exit(0)
+        os.close(orders)
+        os.close(its_answers)
+        self._answers = os.fdopen(answers)
+        self.hear()
+
+    def order(self):
+        os.write(self._orders, b"x")
+
+    def hear(self):
+        return self._answers.readline().strip()
+
+    def step(self):
+        self.order()
+        return self.hear()
+
+    def move(self, change=None, then=None):
+        """Run `change` while ssid waits at a point of the move, and `then` when ssid goes on."""
+        words = ["migrate", "2", str(self.pid)]
+        with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as moving:
+            if change:
+                wait_until(lambda: REACHED.exists() or moving.poll() is not None)
+                try:
+                    change()
+                finally:
+                    CHANGED.touch()
+            if then:
+                then()
+            said = moving.stderr.read().strip()
+        print(said.rpartition(f"{self.pid}: ")[2] if moving.returncode else "moved")
+
+
+def read_all(fd):
+    return b"".join(iter(lambda: os.read(fd, 100), b""))
+
+
+def last_words(reader, writer, words):
+    def steps():
+        os.close(writer)
+        yield
+        yield read_all(reader)
+
+    def change():
+        if words:
+            os.write(writer, words.encode())
+        os.close(writer)
+
+    child = Child(steps())
+    os.close(reader)
+    child.move(change)
+    print(child.step())
+
+
+def pipe(words=""):
+    last_words(*os.pipe(), words)
+
+
+def pair(words=""):
+    last_words(*(end.detach() for end in socket.socketpair()), words)
+
+
+def end_in_transit():
+    reader, writer = os.pipe()
+    one, other = socket.socketpair()
+    socket.send_fds(one, [b"x"], [writer])
+    os.close(writer)
+
+    def steps():
+        one.close()
+        other.close()
+        yield
+        yield read_all(reader)
+
+    child = Child(steps())
+    os.close(reader)
+    child.move()
+    (writer,) = socket.recv_fds(other, 1, 1)[1]
+    os.write(writer, b"late")
+    os.close(writer)
+    print(child.step())
+
+
+def position():
+    Path("file").write_text("first second")
+    fd = os.open("file", os.O_RDONLY)
+
+    def steps():
+        yield
+        yield read_all(fd)
+
+    child = Child(steps())
+    child.move(lambda: (os.read(fd, len("first ")), os.close(fd)))
+    print(child.step())
+
+
+def move_reader(change):
+    Path("file").write_text("old")
+
+    def steps():
+        fd = os.open("file", os.O_RDONLY)
+        yield
+        yield read_all(fd)
+
+    child = Child(steps())
+    child.move(change)
+    print(child.step())
+
+
+def grown_file():
+    move_reader(lambda: Path("file").write_text("old and more"))
+
+
+def replaced_file():
+    move_reader(lambda: (Path("file").rename("file.1"), Path("file").write_text("new")))
+
+
+def passing_descriptor():
+    def steps():
+        yield
+        with Path("/run/ssi/proc/self/stat").open("rb"):
+            yield
+        yield
+        yield "goes on"
+
+    def close_after_freeze():
+        status = Path(f"/run/ssi/proc/{child.pid}/status")
+        wait_until(lambda: "TracerPid:\t0" not in status.read_text())
+        child.step()
+
+    child = Child(steps())
+    os.nice(-20)
+    child.move(child.step, close_after_freeze)
+    print(child.step())
+
+
+def late_fork():
+    def steps():
+        with socket.create_server(("", 0)) as server:
+            yield
+            alive, kept = os.pipe()
+            if not os.fork():
+                os.close(kept)
+                os.read(alive, 1)
+                os._exit(0)
+            yield
+            yield server.fileno() > 0
+
+    child = Child(steps())
+    child.move(child.step)
+    print(child.step())
+
+
+def event():
+    def steps():
+        fd = libc.inotify_init()
+        libc.inotify_add_watch(fd, b".", IN_CREATE)
+        yield
+        mask = select.select([fd], [], [], 5)[0] and struct.unpack_from("iI", os.read(fd, 999))[1]
+        yield {IN_CREATE: "created", IN_Q_OVERFLOW: "overflow"}[mask] if mask else "nothing"
+
+    child = Child(steps())
+    child.move(lambda: Path("new").touch())
+    print(child.step())
+
+
+def deleted_file():
+    def steps():
+        fd = os.open("large", os.O_RDWR | os.O_CREAT)
+        os.pwrite(fd, b"end", 2 << 30)
+        Path("large").unlink()
+        yield
+        yield os.pread(fd, 9, 2 << 30)
+
+    child = Child(steps())
+    child.move()
+    print(child.step())
+
+
+def connection(host):
+    size = 1_000_000
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with socket.create_server((host, 0), family=family) as server:
+        near = socket.create_connection(server.getsockname()[:2], 20)
+        far = server.accept()[0]
+
+    def steps():
+        near.close()
+        yield
+        far.sendall(far.recv(size, socket.MSG_WAITALL))
+        yield "has answered"
+
+    child = Child(steps())
+    far.close()
+    child.move()
+    child.order()
+    near.sendall(bytes(size))
+    assert near.makefile("rb").read(size) == bytes(size)
+    print(child.hear())
+
+
+with tempfile.TemporaryDirectory(dir="/root") as directory:
+    os.chdir(directory)
+    globals()[sys.argv[1]](*sys.argv[2:])
