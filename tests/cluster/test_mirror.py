@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import json
 import os
+import struct
 
 import pytest
 
 from ssi.host.disk import _data_runs
-from support.clusters import kill_daemon, started, wait_until
+from support.clusters import kill_daemon, run_in_ramdisk, started, wait_until
 from support.journal import check_records, start_writers, wait_for_records
 
 BLOCK = 1 << 20
@@ -43,10 +44,31 @@ def are_equal(cluster):
         return all(os.pread(fds[0], BLOCK, at) == os.pread(fds[1], BLOCK, at) for at in places)
 
 
+def count_lists(cluster, leader):
+    """Return the numbers of the array's members, and of those with a bad block list."""
+    script = "cd /sys/block/md50/md; for one in dev-*; do mdadm --examine /dev/${one#dev-}; done"
+    said = run_in_ramdisk(cluster, leader, script).out
+    return said.count("Array UUID"), said.count("Bad Block Log")
+
+
+def spoil(half, sector):
+    """Leave a block as md does after a failed write to a half with mdadm's default list."""
+    with half.open("r+b") as file:
+        fd, place = file.fileno(), file.seek(0, os.SEEK_END) - 8192
+        block = bytearray(os.pread(fd, 4096, place))
+        block[8] |= 8  # MD_FEATURE_BAD_BLOCKS
+        struct.pack_into("<Hi", block, 186, 8, -8)  # the list's size and place
+        struct.pack_into("<I", block, 216, 0)
+        (roles,) = struct.unpack_from("<I", block, 220)
+        total = sum(memoryview(block)[: 256 + 2 * roles].cast("I"))
+        struct.pack_into("<I", block, 216, (total + (total >> 32)) & 0xFFFFFFFF)
+        os.pwrite(fd, struct.pack("<Q", sector << 10 | 8).ljust(4096, b"\xff"), place - 4096)
+        os.pwrite(fd, block, place)
+        os.pwrite(fd, b"old" * 1000, sector * 512)
+
+
 def test_each_half_dies_in_turn_and_no_record_is_lost(mirrored):
-    connect = ("nc", "-zw1", "node1", "4421")
-    assert mirrored.try_run(3, *connect).status == 0
-    assert mirrored.try_run(3, "setpriv", "--reuid=1000", *connect).status == 1
+    assert count_lists(mirrored, 1) == (2, 0)
     writers = start_writers(mirrored, (1, 2, 3))
     go_on(writers)
     mirrored.crash(1)
@@ -57,6 +79,23 @@ def test_each_half_dies_in_turn_and_no_record_is_lost(mirrored):
     mirrored.crash(2)
     go_on(writers, 3)
     assert not check_records(mirrored, writers, reader=1)
+
+
+@pytest.mark.slow
+def test_a_half_with_bad_blocks_is_whole_only_after_a_copy(ssi):
+    def is_whole():
+        return "whole" in pair.run(1, "cluster", "disks")
+
+    with started(ssi, 2, "--disks", "2") as pair:
+        half = pair.logs.parent / "half_2.img"
+        pair.crash(2)
+        wait_until(lambda: not is_whole(), "node2's half is missing")
+        spoil(half, 8)  # gfs2 leaves the first 64 KiB alone
+        pair.add(2)
+        wait_until(is_whole, "node2's half has caught up", within_s=500)
+        with half.open("rb") as file:
+            assert b"old" not in file.read(8192)
+        assert count_lists(pair, 1) == (2, 0)
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ CREATE = (
 _BLOCK = 4096
 _MAGIC = 0xA92B4EFC
 _HEAD = struct.Struct("<I4xI148xI36xQ12xI32x")  # linux/raid/md_p.h
-_RECOVERING = 2
+_RECOVERING, _BAD_BLOCKS = 2, 8
 
 
 @dataclasses.dataclass(frozen=True, order=True, slots=True)
@@ -32,6 +32,8 @@ class Half:
     events: Natural = 0
     alone: bool = False
     """The mirror has run without the other half, so the other half cannot be newer."""
+    intact: bool = True
+    """md has noted no bad block. Only a half of an older version has a list for such notes."""
     blank: bool = False
 
 
@@ -47,4 +49,5 @@ def read_half(path: Path) -> Half:
     roles = memoryview(block)[_HEAD.size :].cast("H")[:count]
     active = [device for device, role in enumerate(roles) if role < len(STORAGE_NODES)]
     in_sync = number in active and not features & _RECOVERING
-    return Half(in_sync, events, alone=in_sync and len(active) == 1)
+    alone = in_sync and len(active) == 1
+    return Half(in_sync, events, alone, intact=not features & _BAD_BLOCKS)

@@ -16,6 +16,10 @@ DEVICE = Path("/dev/md50")
 FOLDER = Path("/sys/block/md50/md")
 START_READ_ONLY = Path("/sys/module/md_mod/parameters/start_ro")
 """Debian sets this parameter, and md then writes no superblock before the first write."""
+FLAWS = frozenset({"faulty", "bad_blocks"})
+NO_LIST = "--update=no-bbl"
+"""Removes an empty bad block list. With a list, md acknowledges a write that a half has failed, and
+keeps that half in sync. /etc/mdadm/mdadm.conf denies the list to a blank half."""
 
 
 def is_running() -> bool:
@@ -30,9 +34,10 @@ def is_degraded() -> bool:
 
 
 def read_members() -> dict[str, list[str]]:
-    """Return md's flags, such as in_sync and faulty, by the names of the devices."""
+    """Return md's flags, such as in_sync, and FLAWS, by the names of the devices."""
     return {
         member.name.removeprefix("dev-"): (member / "state").read_text().strip().split(",")
+        + ["bad_blocks"] * bool((member / "bad_blocks").read_text())
         for member in FOLDER.glob("dev-*")
     }
 
@@ -42,8 +47,11 @@ async def _order(member: str, word: str) -> None:
 
 
 async def create(own: Path, other: Path) -> None:
-    """Make a mirror of two equal images; small chunks keep the images sparse."""
-    options = (*CREATE, "--assume-clean", "--bitmap-chunk=4M")
+    """Make a mirror of two equal images, with mdadm's defaults like a machine's installer.
+
+    Small chunks keep the images sparse.
+    """
+    options = (*CREATE, "--config=none", "--assume-clean", "--bitmap-chunk=4M")
     await run("mdadm", str(DEVICE), *options, str(own), str(other))
     await stop()  # until then the bitmap on the disks calls every chunk dirty
 
@@ -58,7 +66,7 @@ async def start_alone(own: Path) -> None:
     if FOLDER.exists():
         await stop()
     START_READ_ONLY.write_text("0")
-    await run("mdadm", "--assemble", "--run", str(DEVICE), str(own))
+    await run("mdadm", "--assemble", "--run", NO_LIST, str(DEVICE), str(own))
 
 
 async def record_alone(own: Path) -> None:
@@ -68,10 +76,16 @@ async def record_alone(own: Path) -> None:
         raise BlockingIOError("md has not recorded the missing half")
 
 
-async def add(other: Path, half: Half) -> None:
+async def add(own: Path, other: Path, half: Half) -> None:
     """Copy to a half the writes that the half has missed; a blank half gets everything."""
     if half.alone:
         raise SsiError("both halves have run alone: wipe the half whose writes may be lost")
+    # The bitmap does not name bad blocks. If both halves have some, each is the other's only copy.
+    if not half.intact and FLAWS.isdisjoint(read_members()[own.name]):
+        await run("mdadm", "--zero-superblock", str(other))
+    with contextlib.suppress(SsiError):  # md refuses a blank half, and one that it has not finished
+        await run("mdadm", str(DEVICE), "--re-add", NO_LIST, str(other))
+        return
     await run("mdadm", str(DEVICE), "--add", str(other))
 
 

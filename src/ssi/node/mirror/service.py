@@ -203,7 +203,7 @@ class MirroredDisk(root.Disk):
             give_up(self._host, "its half of the root has failed")
         is_connected = other in nvme.list_connected()
         flags = {flag for some in members.values() for flag in some}
-        is_whole = is_connected and "in_sync" in flags and "faulty" not in flags
+        is_whole = is_connected and "in_sync" in flags and flags.isdisjoint(array.FLAWS)
         if is_whole != (other.name in mirror.whole):
             logger.warning("node%d's half is %s", other.node, "whole" if is_whole else "missing")
             self._propose("whole", others=[other.name] * is_whole)
@@ -211,4 +211,4 @@ class MirroredDisk(root.Disk):
             await array.remove(*members)
         # The cluster fences a silent node only after its mount; until then writes would wait.
         elif not members and other.name in mirror.users and other.node in self._view.alive:
-            await array.add(await self._connect(other), mirror.offered[other.name])
+            await array.add(own, await self._connect(other), mirror.offered[other.name])
