@@ -100,7 +100,7 @@ def test_the_interconnect_is_encrypted_and_closed_to_users(machines):
     assert heard
     assert not [frame for frame in heard if b"plain-words" in frame]
     assert alpha.run(f"{user} bash -c 'head -c4 </dev/tcp/node2/22'") == "SSH-"
-    for place in "192.168.51.2/751", "node2/5405":
+    for place in "192.168.51.2/751", "node2/905":
         assert "not permitted" in alpha.try_run(f"{user} bash -c 'echo >/dev/udp/{place}'").err
     assert alpha.try_run(f"{user} cat /etc/ssi/charter.json").status == 1
 

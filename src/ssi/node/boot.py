@@ -11,14 +11,14 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message, get_int
-from ssi.node import dlm, kernellog, root
+from ssi.node import dlm, firewall, kernellog, root
 from ssi.node.cluster import Cluster
 from ssi.node.hostline import HostLine
 from ssi.node.ipc.homes import claim_range as claim_identifiers
 from ssi.node.launcher import check_program
 from ssi.node.members import Members
 from ssi.node.pids import claim_range, keep_range
-from ssi.node.settings import Settings
+from ssi.node.settings import MIRROR, Settings
 from ssi.node.waiting import by_own_thread
 
 logger = logging.getLogger(__name__)
@@ -79,6 +79,7 @@ class Boot:
         if root.is_mounted():
             self._members.claim_vote()
         else:
+            self._keep_users_out()
             # The host alone decides which nodes may mount: see docs/decisions/quorum.md.
             await self._admitted.wait()
             dlm.start_dlm()
@@ -88,6 +89,15 @@ class Boot:
         # A voter must know the state: the voter may soon be the cluster's last node.
         await coming
         self._members.claim_vote()
+
+    def _keep_users_out(self) -> None:
+        try:
+            firewall.keep_users_out()
+        except OSError as error:
+            if self._settings.root == MIRROR or not self._settings.is_virtual:
+                raise SsiError(f"nftables cannot keep users from the daemons: {error}") from error
+            # A kernel that the owner has named may lack nftables.
+            logger.warning("users can send to corosync and the DLM: nftables: %s", error)
 
     async def _mount(self) -> None:
         while True:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ssi.common.addresses import is_ipv6, node_address, pack
 from ssi.node.address.ports import PORTS
+from ssi.node.firewall import IPVS_SYNC
 from ssi.node.netlink import Netlink, attribute, nest, read_attributes
 from ssi.node.smallfiles import read_text
 from ssi.node.state.listeners import Port, Protocol
@@ -40,7 +41,6 @@ _ESTABLISHED, _NORMAL = 1, 0
 _TELL = struct.Struct(">BBHBbH")
 _TOLD = struct.Struct(">BBHIHHHHII")
 _IPV6 = 1
-_HEARERS = "224.0.0.81", 8848
 _AT_ONCE = 100
 
 LASTS_S = 900
@@ -170,8 +170,9 @@ class Ipvs:
         role = attribute(1, struct.pack("=I", _BACKUP))
         device = attribute(2, interface.encode() + b"\0")
         number = attribute(3, struct.pack("=I", SYNC_ID))
+        port = attribute(7, struct.pack("=H", IPVS_SYNC[1]))
         with contextlib.suppress(FileExistsError):  # an earlier ssid has done so
-            self._do(_NEW_DAEMON, nest(_DAEMON, role, device, number))
+            self._do(_NEW_DAEMON, nest(_DAEMON, role, device, number, port))
 
     def know(
         self, interface: str, connections: Sequence[tuple[bytes, int]],
@@ -188,7 +189,7 @@ class Ipvs:
                 some = connections[start : start + _AT_ONCE]
                 told = b"".join(self._render_connection(protocol, *one) for one in some)
                 head = _TELL.pack(0, SYNC_ID, _TELL.size + len(told), len(some), 1, 0)
-                line.sendto(head + told, _HEARERS)
+                line.sendto(head + told, IPVS_SYNC)
 
     def _render_connection(self, protocol: Protocol, connection: bytes, node: int) -> bytes:
         client = connection[: -PORTS.size]

@@ -21,8 +21,9 @@ TUNNEL_NETWORK = "192.168.51"
 TUNNEL_HEADERS = 60
 INTERFACES = Path("/sys/class/net")
 
-# Linux accepts a packet for any of its addresses on any interface. corosync (5405), the DLM (21064)
-# and VXLAN trust each packet. TFTP (69) serves the cluster's secret, and iSCSI (3260) the root.
+# Linux accepts a packet for any of its addresses on any interface. corosync, the DLM and VXLAN
+# trust each packet. TFTP (69) serves the cluster's secret, and iSCSI (3260) the root. ssid adds the
+# rules that virtual nodes need, too (ssi.node.firewall).
 FIREWALL = f"""
 table inet ssi-machine {{
   chain outsiders {{
@@ -46,7 +47,6 @@ table inet ssi-machine {{
   chain users {{
     type filter hook output priority 0
     meta skuid != 0 ip daddr {TUNNEL_NETWORK}.0/24 udp sport >= 1024 drop
-    meta skuid != 0 ip daddr {{ {NETWORK}/24, {MULTICAST} }} th dport {{ 5404, 5405, 21064 }} drop
     meta skuid != 0 udp dport 69 drop
     meta skuid != 0 tcp dport 3260 drop
   }}

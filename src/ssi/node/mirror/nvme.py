@@ -6,22 +6,13 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
-import socket
-import struct
-from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.addresses import node_address
-from ssi.common.half import STORAGE_NODES
-from ssi.node.connections import nftables
-from ssi.node.netlink import Netlink
 
-HALF_PORT, ROOT_PORT = 4420, 4421
 PREFIX = "nqn.2002-11.ssi:"
 TARGET = Path("/sys/kernel/config/nvmet")
 CONTROLLERS = Path("/sys/class/nvme")
-TABLE = "ssi-disks"
-_OUTPUT = 3
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -110,25 +101,3 @@ def disconnect(controller: Path, *, dead: bool = True) -> None:
     if dead and _read(controller / "state") == "live":  # the deletion would wait for a minute
         raise BlockingIOError(f"{controller.name} is still connected")
     (controller / "delete_controller").write_text("1")
-
-
-def _describe_table() -> Iterator[tuple[int, bytes]]:
-    first = nftables.FIRST
-    yield nftables.NEW_TABLE, nftables.HEAD + nftables.word(1, TABLE)
-    yield nftables.NEW_CHAIN, nftables.chain(TABLE, "out", "filter", _OUTPUT, 0)
-    for node in STORAGE_NODES:
-        for port in HALF_PORT, ROOT_PORT:
-            yield nftables.NEW_RULE, nftables.rule(
-                TABLE, "out", nftables.is_family(socket.AF_INET),
-                nftables.load(nftables.TRANSPORT, 2, 2, first),
-                nftables.equal(first, struct.pack(">H", port)),
-                nftables.load(nftables.NETWORK, 16, 4, first),
-                nftables.equal(first, socket.inet_aton(node_address(node))),
-                nftables.drop_unless_root(),
-            )  # fmt: skip
-
-
-def keep_users_out() -> None:
-    """Drop users' packets to the exports, which would give any user the whole disk."""
-    with contextlib.closing(Netlink(nftables.PROTOCOL)) as line:
-        line.change(nftables.BEGIN, nftables.END, nftables.BATCH, _describe_table())

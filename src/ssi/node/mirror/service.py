@@ -16,10 +16,11 @@ from ssi.common.errors import SsiError
 from ssi.common.half import STORAGE_NODES, read_half
 from ssi.node import root
 from ssi.node.cluster import Cluster
+from ssi.node.firewall import HALF_PORT, ROOT_PORT
 from ssi.node.hostline import HostLine
 from ssi.node.leave import give_up
 from ssi.node.mirror import array, nvme
-from ssi.node.mirror.nvme import HALF_PORT, ROOT_PORT, Export
+from ssi.node.mirror.nvme import Export
 from ssi.node.settings import Settings
 from ssi.node.state.init import Phase
 from ssi.node.state.mirror import Mirror, find_living
@@ -97,8 +98,6 @@ class MirroredDisk(root.Disk):
 
     async def run(self) -> None:
         """Follow the state until cancelled."""
-        if not root.is_mounted():
-            nvme.keep_users_out()
         await self._cluster.changes.wait_for(lambda: self._cluster.boot in find_living(self._view))
         # Each step has its own task: a step that waits for a dead node needs `_bury`.
         steps = {"reach": self._reach, "bury": self._bury}
