@@ -32,17 +32,23 @@ class Door:
         self.name = name
         self._next_s: dict[str, float] = {}
         """The time before which the door checks no further secret of an address."""
+        self._known: set[str] = set()
+        """The addresses that have shown the secret."""
 
     async def admit(self, address: str, message: Message) -> None:
-        """Raise Denied unless `message` has the secret; an address has one guess in GUESS_S."""
+        """Raise Denied unless `message` has the secret.
+
+        Each known address has one guess in GUESS_S, and all other addresses have one together: a
+        user of this host can connect from millions of addresses.
+        """
         secret = wire.get_text(message, "secret").encode(errors="replace")
         if not secret:
             raise Denied(f"this page needs the {self.name}", hint=self.name)
         loop = asyncio.get_running_loop()
-        while (wait_s := self._next_s.get(address, 0) - loop.time()) > 0:  # noqa: ASYNC110
+        guesser = address if address in self._known else ""
+        while (wait_s := self._next_s.get(guesser, 0) - loop.time()) > 0:  # noqa: ASYNC110
             await asyncio.sleep(wait_s)
         if not hmac.compare_digest(secret, self._secret):
-            now_s = loop.time()
-            self._next_s = {one: next_s for one, next_s in self._next_s.items() if next_s > now_s}
-            self._next_s[address] = now_s + GUESS_S
+            self._next_s[guesser] = loop.time() + GUESS_S
             raise Denied(f"the {self.name} is wrong", hint=self.name)
+        self._known.add(address)

@@ -59,6 +59,10 @@ class Site:
         ])  # fmt: skip
 
     async def _admit(self, connection: HTTPConnection, message: Message) -> None:
+        # A browser lets any page open a WebSocket or post a form, and names that page's server.
+        origin, host = connection.headers.get("origin"), connection.headers.get("host")
+        if origin not in {None, f"http://{host}", f"https://{host}"}:
+            raise Denied(f"a page of {origin} may not use the server at {host}")
         await self._door.admit(connection.client.host if connection.client else "", message)
 
     async def _open_channel(self, websocket: WebSocket) -> None:
