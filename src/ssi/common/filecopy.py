@@ -11,18 +11,24 @@ complete file: an interrupted copy leaves the old file or the new file, never a 
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import secrets
 import signal
 import sys
 import tarfile
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import IO, NoReturn
 
 BLOCK = 256 * 1024
 TIMES = "SSI.times"
 """In each member: access and change in nanoseconds, which a tar's own numbers do not hold."""
+
+MOST_UNSIZED = 32 << 20
+"""Files of /proc and /sys have a wrong size, so the sender first reads a small file to its end."""
+HOME = "/root"
+"""Where a node's relative paths begin."""
 
 PARTIAL = ".ssi-cp-"
 MODE = 0o1777
@@ -31,6 +37,17 @@ MODE = 0o1777
 
 class CopyError(Exception):
     """A copy that cannot begin or go on."""
+
+
+def name_copy(path: str, start: str) -> str:
+    """Return the name under which `path` is sent; both ends can tell it without the file."""
+    return Path(os.path.normpath(Path(start, path))).name or "root"
+
+
+def report(name: str, text: object) -> None:
+    """Print an error without the control characters that a file's name may have."""
+    shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in str(text))
+    sys.stderr.write(f"{name}: {shown}\n")
 
 
 class Copy:
@@ -45,25 +62,27 @@ class Copy:
         if isinstance(why, BrokenPipeError):
             raise why  # the other end has gone, and has said why
         reason = (why.strerror if isinstance(why, OSError) else None) or why
-        sys.stderr.write(f"{self._name}: {path}: {reason}\n")
+        report(self._name, f"{path}: {reason}")
         self.failed = True
 
     # -- the sender ----------------------------------------------------------------------------
 
-    def send(self, paths: Sequence[str], stream: IO[bytes], *, recursive: bool) -> None:
-        """Write `paths` to `stream`, each by its last name."""
+    def send(
+        self, paths: Sequence[str], stream: IO[bytes], *, recursive: bool, start: str = ""
+    ) -> None:
+        """Write `paths` to `stream`, each by its last name; `start` names the current directory."""
         with tarfile.open(
             fileobj=stream, mode="w|", format=tarfile.PAX_FORMAT, bufsize=BLOCK
         ) as archive:
             for path in paths:
                 try:
-                    # `.` has no name of its own; a link given as an argument is followed.
-                    name = Path(path).name.strip(".") and Path(path).name
+                    name = name_copy(path if start else str(Path(path).absolute()), start)
+                    # A link given as an argument is followed.
                     target = Path(path).resolve(strict=True)
                     if target.is_dir() and not recursive:
                         self.complain(path, "is a folder; -r copies it with its contents")
                     else:
-                        self._send(archive, target, name or target.name or "root")
+                        self._send(archive, target, name)
                 except OSError as error:
                     self.complain(path, error)
 
@@ -89,6 +108,11 @@ class Copy:
     def _send_file(self, archive: tarfile.TarFile, path: Path, member: tarfile.TarInfo) -> None:
         with path.open("rb", buffering=0) as file:
             member.size = os.fstat(file.fileno()).st_size
+            if member.size <= BLOCK:
+                data = _read_all(file)
+                member.size = len(data)
+                archive.addfile(member, io.BytesIO(data))
+                return
             try:
                 archive.addfile(member, file)
             except BrokenPipeError:
@@ -99,8 +123,14 @@ class Copy:
 
     # -- the receiver --------------------------------------------------------------------------
 
-    def receive(self, stream: IO[bytes], target: str, *, several: bool) -> None:
-        """Unpack `stream`: below `target` if that is a folder, else as `target`."""
+    def receive(
+        self, stream: IO[bytes], target: str, *, several: bool,
+        asked: Collection[str] | None = None, recursive: bool = True,
+    ) -> None:  # fmt: skip
+        """Unpack `stream`: below `target` if that is a folder, else as `target`.
+
+        A sender that is not trusted may send only the names in `asked`.
+        """
         inside = Path(target).is_dir()
         if not inside and (several or target.endswith("/")):
             raise CopyError(f"{target}: there is no such folder")
@@ -108,6 +138,8 @@ class Copy:
         try:
             with tarfile.open(fileobj=stream, mode="r|", bufsize=BLOCK) as archive:
                 for member in archive:
+                    if asked is not None and not _is_asked(member, asked, recursive=recursive):
+                        raise CopyError(f"{member.name!r} is no name that was asked for")
                     path = _place(member.name, Path(target), inside=inside)
                     try:
                         self._make(archive, member, path, folders)
@@ -148,6 +180,22 @@ class Copy:
             partial.replace(path)
         finally:
             partial.unlink(missing_ok=True)
+
+
+def _read_all(file: IO[bytes]) -> bytearray:
+    data = bytearray()
+    while part := file.read(BLOCK):
+        data += part
+        if len(data) > MOST_UNSIZED:
+            raise OSError(f"has more than {MOST_UNSIZED >> 20} MiB, which its size does not show")
+    return data
+
+
+def _is_asked(member: tarfile.TarInfo, asked: Collection[str], *, recursive: bool) -> bool:
+    first, is_below, _ = member.name.partition("/")
+    if is_below or member.isdir():
+        return recursive and first in asked
+    return first in asked and not member.issym()  # the sender follows a link that was named
 
 
 def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, partial: Path) -> None:
@@ -204,14 +252,14 @@ def main(how: str, name: str, *paths: str) -> int:
     try:
         if how.startswith("send"):
             with open(1, "wb", buffering=0, closefd=False) as stream:
-                copy.send(paths, stream, recursive=how == "send-all")
+                copy.send(paths, stream, recursive=how == "send-all", start=HOME)
         else:
             with open(0, "rb", buffering=0, closefd=False) as stream:
                 copy.receive(stream, paths[0], several=how == "receive-several")
     except BrokenPipeError:
         return 1
     except CopyError as error:
-        sys.stderr.write(f"{name}: {error}\n")
+        report(name, error)
         return 1
     return int(copy.failed)
 

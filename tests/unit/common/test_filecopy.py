@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import os
 import resource
@@ -16,6 +17,7 @@ import pytest
 
 from ssi.common import filecopy
 from ssi.common.filecopy import TIMES, Copy, CopyError
+from ssi.host.cluster import copying
 
 NAMES = [
     "plain",
@@ -176,3 +178,36 @@ def test_a_link_in_the_stream_is_no_way_out(tmp_path: Path) -> None:
     data = archive(("a", tarfile.SYMTYPE, "/tmp"), ("a/out", tarfile.REGTYPE, ""))
     with pytest.raises(CopyError, match="no folder"):
         receive(data, tmp_path / "into")
+
+
+@pytest.mark.parametrize(
+    ("members", "recursive"),
+    [([(".profile", tarfile.REGTYPE, "")], True),
+     ([("notes", tarfile.REGTYPE, ""), (".profile", tarfile.REGTYPE, "")], True),
+     ([("notes", tarfile.SYMTYPE, "/etc/passwd")], True),
+     ([("notes", tarfile.DIRTYPE, "")], False), ([("notes/a", tarfile.REGTYPE, "")], False)],
+)  # fmt: skip
+def test_the_host_takes_only_what_it_has_asked_for(tmp_path, monkeypatch, members, recursive):
+    def answer(_place, _node, _argv, manner):
+        with contextlib.suppress(BrokenPipeError):
+            os.write(manner.streams[1], archive(*members))
+        return 0
+
+    monkeypatch.setattr(copying, "run_command", answer)
+    if len(members) == 1 and "/" in members[0][0]:
+        (tmp_path / "notes").mkdir()
+    before = set(tmp_path.rglob("*"))
+    assert copying.copy_out(None, 1, ["/srv/notes"], str(tmp_path), recursive=recursive) == 1
+    made = [path.name for path in set(tmp_path.rglob("*")) - before]
+    assert made == ["notes"] * (len(members) - 1)
+
+
+@pytest.mark.parametrize("path", [Path("/proc/version"), Path("/sys/class/net/lo/address")])
+def test_a_file_whose_size_is_wrong_arrives_whole(tmp_path: Path, path: Path) -> None:
+    receive(send(path)[0], tmp_path)
+    assert (tmp_path / path.name).read_bytes() == path.read_bytes()
+
+
+def test_a_name_sends_no_escape_sequence(tmp_path, capsys):
+    send(tmp_path / "\x1b]0;title\x07\x9b")
+    assert "/\\x1b]0;title\\x07\\x9b: No such file" in capsys.readouterr().err

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import sys
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -43,7 +42,7 @@ class _Local(threading.Thread):
             self._copy.failed = True  # the other end has said why
         except (CopyError, OSError) as error:
             self._copy.failed = True
-            sys.stderr.write(f"{NAME}: {error}\n")
+            filecopy.report(NAME, error)
 
     def finish(self) -> bool:
         """Wait for the end; return whether all went well."""
@@ -69,10 +68,13 @@ def copy_out(
 ) -> int:
     """Copy `sources` of the node to `target` on this host; return an exit status."""
     several = len(sources) > 1
+    asked = {filecopy.name_copy(source, filecopy.HOME) for source in sources}
+
+    def receive(copy: Copy, stream: IO[bytes]) -> None:
+        copy.receive(stream, target, several=several, asked=asked, recursive=recursive)
+
     reading, writing = os.pipe()
-    local = _Local(
-        reading, "rb", lambda copy, stream: copy.receive(stream, target, several=several)
-    )
+    local = _Local(reading, "rb", receive)
     how = "send-all" if recursive else "send"
     manner = Manner(input=False, streams=(0, writing, 2))
     return _copy(place, node, _remote(how, node, *sources), manner, local, writing)
