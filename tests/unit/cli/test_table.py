@@ -29,9 +29,9 @@ def test_a_terminal_shows_what_it_has_room_for(
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setenv("TERM", "xterm")
     rows = [{"pid": "12345", "command": letter * 200} for letter in ("x", "\u5b57")]
-    print_table(rows, HEADINGS, cut=True)
+    print_table([*rows, {"pid": "1", "command": "sleep 1000"}], HEADINGS, cut=True)
     lines = capsys.readouterr().out.splitlines()
-    assert lines[1:] == ["12345  " + "x" * 93, "12345  " + "\u5b57" * 46]
+    assert lines[1:] == ["12345  " + "x" * 93, "12345  " + "\u5b57" * 46, "1      sleep 1000"]
 
 
 def test_a_command_is_one_line() -> None:
