@@ -59,6 +59,17 @@ def _copy_system(root: Path, report: Report) -> None:
         raise SsiError("the system could not be copied", hint="is the disk large enough?")
 
 
+def copy_resolver(system: Path, root: Path) -> None:
+    """Give `root` the name servers of `system` in a plain file: no node runs systemd-resolved."""
+    source, behind_stub = system / "etc/resolv.conf", system / "run/systemd/resolve/resolv.conf"
+    if not source.exists():
+        return
+    if behind_stub.exists() and b"127.0.0.53" in source.read_bytes():
+        source = behind_stub
+    (root / "etc/resolv.conf").unlink(missing_ok=True)
+    shutil.copy(source, root / "etc/resolv.conf")
+
+
 def _add_software(root: Path) -> None:
     for name in COMMANDS:
         call("dpkg-divert", f"--root={root}", "--local", "--rename", "--add", f"/usr/sbin/{name}")
@@ -69,9 +80,7 @@ def _add_software(root: Path) -> None:
     (root / "boot/grub/grub.cfg").unlink()  # or each new kernel would run update-grub
     hosts = root / "etc/hosts"
     hosts.write_text(render_hosts() + (hosts.read_text() if hosts.exists() else ""))
-    if (resolver := Path("/etc/resolv.conf")).is_symlink() and resolver.exists():
-        (root / "etc/resolv.conf").unlink()
-        shutil.copy(resolver, root / "etc/resolv.conf")
+    copy_resolver(Path("/"), root)
     for name in OF_ONE_MACHINE:
         for pattern in f"rc?.d/S??{name}", f"systemd/system/multi-user.target.wants/{name}.service":
             for link in root.glob(f"etc/{pattern}"):

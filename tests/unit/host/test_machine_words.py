@@ -7,6 +7,7 @@ import pytest
 
 from ssi.common.errors import UsageError
 from ssi.machine.invitation import Invitation
+from ssi.machine.root import copy_resolver
 from ssi.machine.system import parse_bmc
 from ssi.machine.table import Row, read_rows, replace_row
 
@@ -36,3 +37,16 @@ def test_a_wrong_bmc_is_refused(url):
 def test_a_wrong_invitation_is_refused(start):
     with pytest.raises(UsageError):
         Invitation.parse(start + "0" * 32)
+
+
+@pytest.mark.parametrize(("named", "kept"), [("127.0.0.53", "10.0.0.1"), ("10.0.0.2", "10.0.0.2")])
+def test_the_root_names_no_stub_of_systemd_resolved(tmp_path, named, kept):
+    own, root = tmp_path / "own", tmp_path / "root"
+    for directory in own / "etc", own / "run/systemd/resolve", root / "etc":
+        directory.mkdir(parents=True)
+    (own / "run/systemd/resolve/resolv.conf").write_text("nameserver 10.0.0.1\n")
+    (own / "run/linked").write_text(f"nameserver {named}\n")
+    for top in own, root:
+        (top / "etc/resolv.conf").symlink_to("../run/linked")
+    copy_resolver(own, root)
+    assert (root / "etc/resolv.conf").read_text() == f"nameserver {kept}\n"

@@ -54,8 +54,10 @@ async def _ask_ipmi(bmc: Bmc, verb: str) -> str:
 
 async def _ask_redfish(bmc: Bmc, action: str = "", *options: str) -> str:
     # A BMC signs its own certificate. The password stays out of the list of processes.
+    # Some BMCs redirect each path to one with a final slash; curl tells no other host the password.
+    follow = "-L", "--max-redirs", "3", "--proto-redir", "=https", "--post301", "--post302"
     return await _run(
-        "curl", "-sSfk", "--noproxy", "*", "-m", str(ANSWER_S), "-K", "-", *options,
+        "curl", "-sSfk", "--noproxy", "*", "-m", str(ANSWER_S), "-K", "-", *follow, *options,
         f"https://{bmc.host}:{bmc.port}{bmc.path}{action}",
         given=f"user = {json.dumps(f'{bmc.user}:{bmc.password}', ensure_ascii=False)}",
     )  # fmt: skip
