@@ -98,3 +98,16 @@ def test_reads_all_files(tmp_path: Path) -> None:
     assert uris[0] == "http://a/debian"
     assert uris[-1] == "http://c/debian"
     assert read_sources(tmp_path / "missing") == []
+
+
+def test_a_vendors_stable_is_not_taken_for_debian(tmp_path, monkeypatch):
+    monkeypatch.setattr("ssi.host.build.apt.LISTS", tmp_path)
+    (tmp_path / "vendor.example_deb_dists_stable_InRelease").write_text("\nOrigin: Vendor\n")
+    (tmp_path / "b.example:81_debian_dists_sid_InRelease").write_text("\nOrigin: Debian\n")
+    vendor, unknown, debian = parse_list(
+        "deb https://vendor.example/deb/ stable main\n"
+        "deb http://a.example/debian sid main\ndeb http://me@b.example:81/debian sid main\n"
+    )
+    assert choose_mirror([vendor, unknown, debian]).uri == debian.uris[0]
+    assert choose_mirror([vendor, unknown]).uri == unknown.uris[0]
+    assert choose_mirror([vendor]).uri == vendor.uris[0]  # a company's copy has its own origin

@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import email
+import itertools
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,7 +17,7 @@ from ssi.host.build.command import Command, require_tools, run
 from ssi.host.build.options import Report
 from ssi.host.build.plan import staged
 
-ETC = Path("/etc/apt")
+ETC, LISTS = Path("/etc/apt"), Path("/var/lib/apt/lists")
 
 SUITES = frozenset({
     "oldstable", "stable", "testing", "unstable", "sid", "experimental",
@@ -150,11 +152,22 @@ def _is_debian(suite: str) -> bool:
     return re.split("[-/]", suite)[0] in SUITES and not suite.endswith("security")
 
 
+def _rank_origin(source: Source) -> int:
+    """Return 0 if apt's last Release file says Debian, 2 if it names a vendor, 1 without one."""
+    for uri, suite in itertools.product(source.uris, source.suites):
+        place = re.sub(r"^[^:]*:(//)?([^/]*@)?", "", uri).rstrip("/").replace("_", "%5f")
+        for name in "InRelease", "Release":
+            with contextlib.suppress(OSError):
+                text = (LISTS / f"{place}/dists/{suite}/{name}".replace("/", "_")).read_bytes()
+                return 0 if b"Origin: Debian" in text.splitlines() else 2
+    return 1
+
+
 def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
     """Return the mirror of Debian itself among `sources`; the URI `given` overrides them."""
     if given:
         return Mirror(given)
-    for source in sources:
+    for source in sorted(sources, key=_rank_origin):  # many vendors call their suite "stable"
         if "main" not in source.components or not any(map(_is_debian, source.suites)):
             continue
         for uri in source.uris:
