@@ -221,6 +221,13 @@ def test_datagrams_reach_all_servers(trio: Cluster, at: str) -> None:
             server.communicate()
 
 
+def test_the_director_remembers_an_idle_connection_for_hours(trio: Cluster) -> None:
+    with serving(trio, 7250, 3), keeping(trio, 2, 7250, 1):
+        rows = map(str.split, trio.run(init_node(trio), "cat", "/proc/net/ip_vs_conn").splitlines())
+        left_s = [int(row[8]) for row in rows if (row[4], row[7]) == (f"{7250:04X}", "ESTABLISHED")]
+    assert min(left_s) > 23 * 3600
+
+
 def test_who_listens_no_more_gets_no_new_connection(trio: Cluster) -> None:
     assert "refused" in ask(trio, 2, 7200, 1).err
     with serving(trio, 7200, 2, 3) as servers, keeping(trio, 1, 7200, 2) as client:

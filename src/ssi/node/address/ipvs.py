@@ -29,8 +29,8 @@ _GENERIC = 16
 _FIND_FAMILY, _FAMILY_ID, _FAMILY_NAME = 3, 1, 2
 _NEW_SERVICE, _DELETE_SERVICE = 1, 3
 _NEW_DEST, _SET_DEST, _DELETE_DEST = 5, 6, 7
-_NEW_DAEMON, _DELETE_DAEMON = 9, 10
-_SERVICE, _DEST, _DAEMON = 1, 2, 3
+_NEW_DAEMON, _DELETE_DAEMON, _SET_CONFIG = 9, 10, 12
+_SERVICE, _DEST, _DAEMON, _TCP_TIMEOUT = 1, 2, 3, 4
 _DIRECT = 3
 _BACKUP = 2
 _ESTABLISHED, _NORMAL = 1, 0
@@ -43,8 +43,9 @@ _TOLD = struct.Struct(">BBHIHHHHII")
 _IPV6 = 1
 _AT_ONCE = 100
 
-LASTS_S = 900
-"""A connection of which nothing is heard for so long is forgotten."""
+LASTS_S = 24 * 3600
+"""The kernel forgets a TCP connection whose client is silent for so long, and then resets it."""
+_USUAL_TIMEOUT = 0
 _NUMBERS = {Protocol.TCP: socket.IPPROTO_TCP, Protocol.UDP: socket.IPPROTO_UDP}
 
 _SERVICE_LINE = re.compile(r"(TCP|UDP) +(\S+):([0-9A-F]{4}) ")
@@ -165,6 +166,10 @@ class Ipvs:
         """Have a port lead to a node no more: its connections there end."""
         self._lead(_DELETE_DEST, port, node)
 
+    def keep_idle_connections(self) -> None:
+        """Replace the kernel's 15 minutes, which end before TCP's first keepalive probe."""
+        self._do(_SET_CONFIG, attribute(_TCP_TIMEOUT, struct.pack("=I", LASTS_S)))
+
     def hear_connections(self, interface: str) -> None:
         """Make the kernel accept the sync messages that `know` sends."""
         role = attribute(1, struct.pack("=I", _BACKUP))
@@ -198,7 +203,7 @@ class Ipvs:
         state = _ESTABLISHED if protocol is Protocol.TCP else _NORMAL
         return _TOLD.pack(
             _IPV6 if self._is_ipv6 else 0, _NUMBERS[protocol], _TOLD.size + len(addresses),
-            _DIRECT, state, client_port, port, port, 0, LASTS_S,
+            _DIRECT, state, client_port, port, port, 0, _USUAL_TIMEOUT,
         ) + addresses  # fmt: skip
 
 

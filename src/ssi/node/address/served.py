@@ -68,6 +68,7 @@ class Served:
 
     def receive(self, connections: Sequence[tuple[bytes, int]]) -> None:
         """Receive for the address from now on, given the existing connections and their nodes."""
+        self._ipvs.keep_idle_connections()
         # The connections come first: the kernel refuses packets of an unknown connection.
         self._ipvs.know(self._interface, connections)
         self._place.receive()
