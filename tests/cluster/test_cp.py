@@ -49,6 +49,9 @@ def test_a_folder_goes_in_and_comes_back(trio: Cluster, folder: Path) -> None:
     assert (back / "run").stat().st_mode == (folder / "run").stat().st_mode
     assert copy(trio, "2:/etc/hostname", "2:/etc/hosts", ".") == Result(0, "", "")
     assert (folder.parent / "hostname").read_text() == "node2\n"
+    assert copy(trio, "-r", "2:/proc/meminfo", "2:files/deep/..", "back") == Result(0, "", "")
+    assert (back / "meminfo").read_text().startswith("MemTotal:")
+    assert (back / "files/run").exists()
     trio.run(1, "rm", "-r", "/root/files")
 
 

@@ -145,6 +145,8 @@ class Copy:
                         self._make(archive, member, path, folders)
                     except OSError as error:
                         self.complain(path, error)
+            while stream.read(BLOCK):  # the sender may still be writing the archive's padding
+                pass
         except (tarfile.TarError, EOFError) as error:
             raise CopyError(f"the copy was interrupted ({error})") from error
         finally:

@@ -211,3 +211,13 @@ def test_a_file_whose_size_is_wrong_arrives_whole(tmp_path: Path, path: Path) ->
 def test_a_name_sends_no_escape_sequence(tmp_path, capsys):
     send(tmp_path / "\x1b]0;title\x07\x9b")
     assert "/\\x1b]0;title\\x07\\x9b: No such file" in capsys.readouterr().err
+
+
+def test_the_receiver_reads_the_padding_so_that_the_sender_meets_no_closed_pipe(tmp_path):
+    class Trickling(io.BytesIO):
+        def read(self, _=None):
+            return super().read(512)
+
+    stream = Trickling(archive(("notes", tarfile.REGTYPE, "")))
+    Copy("test").receive(stream, str(tmp_path), several=False)
+    assert not stream.read()
