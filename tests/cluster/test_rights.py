@@ -10,7 +10,7 @@ import pytest
 from support.clusters import started, wait_until
 
 USER = ("setpriv", "--reuid=1000", "--regid=1000", "--clear-groups", "env", "--chdir=/")
-DLM, COROSYNC = 21064, (5404, 5405)
+DLM = 21064
 CHECK_CALLERS = {22, 329, 330}
 """sshd, ssid and the porter."""
 
@@ -69,7 +69,7 @@ def places(cluster):
 
 def test_only_root_can_bind_the_ports(places):
     """The DLM listens from before the first user's program until after the last."""
-    assert [port for _, _, port in places if port >= 1024 and port not in COROSYNC] == [DLM]
+    assert [port for _, _, port in places if port >= 1024] == [DLM]
 
 
 @pytest.mark.parametrize(("home", "node"), [(1, 1), (2, 2)])

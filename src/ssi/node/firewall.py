@@ -14,6 +14,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
+from ssi.common import totem
 from ssi.common.addresses import MULTICAST, NETWORK, PREFIX_LENGTH
 from ssi.node.connections import nftables
 from ssi.node.connections.nftables import FIRST, equal, load
@@ -26,14 +27,14 @@ IPVS_SYNC = "224.0.0.81", 333
 TABLE = "ssi-users"
 _OUTPUT = 3
 _NODES = f"{NETWORK}/{PREFIX_LENGTH}"
-_COROSYNC, _DLM = (905, 5405), 21064
+_DLM_PORT = 21064
 
 _CLOSED = (
-    *((socket.IPPROTO_TCP, _NODES, port) for port in (_DLM, HALF_PORT, ROOT_PORT)),
-    *((socket.IPPROTO_UDP, target, port - below)
-      for port in _COROSYNC for target, below in ((_NODES, 0), (_NODES, 1), (MULTICAST, 0))),
+    *((socket.IPPROTO_TCP, _NODES, port) for port in (_DLM_PORT, HALF_PORT, ROOT_PORT)),
+    *((socket.IPPROTO_UDP, _NODES, port) for port in (totem.PORT, totem.PORT - 1)),
+    (socket.IPPROTO_UDP, MULTICAST, totem.PORT),
     (socket.IPPROTO_UDP, *IPVS_SYNC),
-)  # fmt: skip
+)
 
 
 def _describe_table() -> Iterator[tuple[int, bytes]]:
