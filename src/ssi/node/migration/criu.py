@@ -17,6 +17,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.node.launcher import Program
+from ssi.node.migration.rewrite import find_port
 from ssi.node.porter.program import close_all
 from ssi.node.processes import start_process
 from ssi.node.root import SYSROOT, USERLAND
@@ -73,6 +74,7 @@ BY_INODE = ".ssi-inode:"
 (native/criu/nameless.h)."""
 _BY_INODE = re.compile(rf"{re.escape(BY_INODE)}\d+")
 _NOT_THERE = re.compile(rf"{_BY_INODE.pattern}(.*) on restore: (?:No such file|Stale file handle)")
+_PORT_TAKEN = re.compile(r"Can't bind inet socket \(id (\d+)\): Address already in use")
 
 IMAGES = 3
 """CRIU's descriptor of the images' folder, which is outside CRIU's mount namespace."""
@@ -211,5 +213,7 @@ def read_errors(folder: Path) -> str:
     errors = re.findall(r"Error \([^)]*\): (.*)", text)
     if lost := _NOT_THERE.search(text):
         return f"its file {lost[1]} was renamed or removed during the move"
+    if taken := _PORT_TAKEN.search(text):
+        return f"its port {find_port(folder, int(taken[1]))} is in use there"
     useful = [_BY_INODE.sub("", line) for line in errors if "FAILED" not in line]
     return "; ".join(dict.fromkeys(useful)) or "CRIU failed"

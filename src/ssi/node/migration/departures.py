@@ -28,7 +28,7 @@ from ssi.node.migration.departure import DECIDED, Departure, Stage
 from ssi.node.migration.dumps import FOLDER, STAYS, Dumps
 from ssi.node.migration.files import Files, find_shared
 from ssi.node.migration.handover import Handover
-from ssi.node.migration.obstacles import Obstacles, check_right, find_lost, raise_refusal
+from ssi.node.migration.obstacles import Obstacles, check_right, raise_refusal
 from ssi.node.migration.watched import (
     STILL_S,
     CriuKilled,
@@ -239,8 +239,6 @@ class Departures:
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")
-        if departure.body is None and (lost := find_lost(departure.pid)):
-            raise CannotMove(f"the process has dropped {lost}, and so could not come home")
 
     @contextlib.asynccontextmanager
     async def _reach(self, departure: Departure) -> AsyncIterator[tuple[Stream, socket.socket]]:
@@ -300,6 +298,9 @@ class Departures:
         if found := await self._obstacles.find(pid, tracer=departure.dump.criu.pid):
             raise Changed("; ".join(found), number=errno.EBUSY)
         departure.shared = await asyncio.to_thread(find_shared, pid)
+        # Nothing would release the packets of a move that has ended during the inspection.
+        if departure.dump.is_decided:
+            raise CannotMove("the move has ended")
         try:
             self._connections.hold(departure.move, pid)
         except OSError as error:

@@ -86,6 +86,10 @@ class Dump(Course):
         """The fate of the process, once CRIU has let go."""
         return find_fate(self.pid, self.begun)
 
+    @property
+    def is_decided(self) -> bool:
+        return self.stage >= Stage.DECIDED
+
     def begin(self, connection: socket.socket) -> None:
         """Let CRIU begin the dump and send the memory through `connection`."""
         self.line = connection

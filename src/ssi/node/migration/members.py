@@ -14,7 +14,9 @@ from ssi.node.asking import Asking
 from ssi.node.cluster import Cluster
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
+from ssi.node.migration.threads import has_lost_first
 from ssi.node.process.caller import MAX_PID
+from ssi.node.process.descriptors import list_others
 from ssi.node.process.jobcontrol import group_of, list_people, parent_of, session_of
 from ssi.node.process.places import Places
 
@@ -76,9 +78,12 @@ class Members:
     async def _answer(self, call: Call) -> Message:
         number_of = _NUMBER_OF[Kind(wire.get_word(call.body, "kind", list(Kind)))]
         number = wire.get_int(call.body, "number", 1, MAX_PID)
+        people = set(list_people())
+        # A process whose first thread has ended shows no program, and so is not among the people.
+        people.update([pid for pid in list_others(0) if pid not in people and has_lost_first(pid)])
         return {
             "members": [
-                {"pid": pid, "parent": parent_of(pid)} for pid in list_people()
+                {"pid": pid, "parent": parent_of(pid)} for pid in people
                 if number_of(pid) == number and not self._places.only_holds_pid(pid)
             ]
         }  # fmt: skip

@@ -17,6 +17,7 @@ import functools
 import mmap
 import os
 import re
+import signal
 import socket
 import stat
 import threading
@@ -145,6 +146,8 @@ class Obstacles(Inquiry):
             pinned.append(f"the process is pinned ({command})")
         if to_leave and family.is_pinned(pid):
             pinned.append(KEPT_ALIVE)
+        if to_leave and body is None and pid >= RANGE and (lost := find_lost(pid)):
+            pinned.append(f"the process has dropped {lost}, and so could not come home")
         if not tracer and (found := await threads.find_obstacles(pid)):
             return pinned + found
         look = functools.partial(self._look, pid, tracer, to_leave=to_leave)
@@ -320,6 +323,8 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
         yield f"process {tracer} traces this process"
     elif fields["State"][0] == "T" and (name := _FOR_THE_TERMINAL.get(find_stop(pid))):
         yield f"the process was stopped by {name} and waits for its turn at the terminal"
+    if any(int(fields[name][0], 16) >> signal.SIGTRAP - 1 & 1 for name in ("SigPnd", "ShdPnd")):
+        yield "the process has a pending SIGTRAP"
     yield from semaphores.find_obstacles(pid)
     # A kernel without our patch does not tell (image/kernel/patches/proc-tracing.patch).
     if fields.get("Tracing") != ["0"]:

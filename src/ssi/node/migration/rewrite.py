@@ -32,6 +32,7 @@ _AX, _DI, _ORIGINAL_AX, _IP = 11, 15, 16, 17
 FILE_TYPE, FILE_ID, REGULAR, EXTERNAL = 1, 2, 3, 15
 NAME, SIZE = 6, 8
 """Fields of a regular file."""
+_INET, _PORT = 4, 7
 FD_ID, _FD_TYPE, FD = 1, 3, 4
 
 _PID, _GROUP, _SESSION = 1, 3, 4
@@ -98,6 +99,13 @@ def list_files(folder: Path) -> dict[int, tuple[int, int]]:
         entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE))
         for path in folder.glob("fdinfo-*.img") for entry in Image(path).entries
     }  # fmt: skip
+
+
+def find_port(folder: Path, number: int) -> int:
+    """Return the local port of the TCP or UDP socket with this file entry."""
+    entries = Image(folder / "files.img").entries
+    entry = next((one for one in entries if one.number(FILE_ID) == number), Fields())
+    return Fields(entry.text(_INET)).number(_PORT)
 
 
 def list_pending(folder: Path) -> list[int]:

@@ -12,6 +12,7 @@ import fcntl
 import functools
 import os
 import re
+import socket
 import stat
 import struct
 import termios
@@ -25,9 +26,12 @@ from ssi.node.smallfiles import read_text
 
 _EPOLL, _INOTIFY = "anon_inode:[eventpoll]", "anon_inode:inotify"
 _POLLED = re.compile(r"tfd:\s*(\d+)")
-_WATCHED = re.compile(r"fhandle-type:([0-9a-f]+) f_handle:([0-9a-f]+)")
+_WATCHED = re.compile(r"sdev:([0-9a-f]+) .* fhandle-type:([0-9a-f]+) f_handle:([0-9a-f]+)")
 _IN_FLIGHT = re.compile(r"scm_fds:\s*([1-9]\d*)")
 
+_UDP_CORK = 1
+_MINOR_BITS = 20
+"""Of a device number in fdinfo."""
 _EPOLL_TARGET = 7  # KCMP_EPOLL_TFD
 
 _SCAN = struct.Struct("=12Q")
@@ -48,6 +52,8 @@ def find_obstacles(pid: int) -> Iterator[str]:
                 yield from _find_in_watch(pid, fd)
             elif target == _EPOLL:
                 yield from _find_in_epoll(pid, fd, ordered)
+            elif target.startswith("socket:") and _is_corked(pid, fd):
+                yield f"descriptor {fd} is a UDP socket with UDP_CORK set"
     yield from _find_in_flight(pid, targets)
     if _has_guarded_pages(pid):
         yield "the process has guarded pages (MADV_GUARD_INSTALL)"
@@ -60,9 +66,11 @@ def _read_info(pid: int, fd: int) -> str:
 def _find_in_watch(pid: int, fd: int) -> Iterator[str]:
     if has_unread(pid, fd):
         yield f"descriptor {fd} has unread news of watched files (inotify)"
-    for kind, handle in _WATCHED.findall(_read_info(pid, fd)):
-        if _is_link(int(kind, 16), bytes.fromhex(handle)):
-            yield f"descriptor {fd} watches a symbolic link (inotify)"
+    root = SYSROOT.stat().st_dev if SYSROOT.exists() else 0
+    for device, kind, handle in _WATCHED.findall(_read_info(pid, fd)):
+        is_on_root = divmod(int(device, 16), 1 << _MINOR_BITS) == (os.major(root), os.minor(root))
+        if is_on_root and (what := _describe_watched(int(kind, 16), bytes.fromhex(handle))):
+            yield f"descriptor {fd} watches {what} (inotify)"
 
 
 def has_unread(pid: int, fd: int) -> bool:
@@ -73,20 +81,37 @@ def has_unread(pid: int, fd: int) -> bool:
     return size[0] > 0
 
 
-def _is_link(kind: int, handle: bytes) -> bool:
-    """Tell whether a file of the root is a symbolic link, by its handle."""
+def _describe_watched(kind: int, handle: bytes) -> str:
+    """Return why CRIU cannot find a file of the root by its handle, or ""."""
     root = os.open(SYSROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
+        libc = ctypes.CDLL(None, use_errno=True)
         words = struct.pack("=Ii", len(handle), kind) + handle
-        found = ctypes.CDLL(None).open_by_handle_at(root, words, os.O_PATH | os.O_CLOEXEC)
+        found = libc.open_by_handle_at(root, words, os.O_PATH | os.O_CLOEXEC)
     finally:
         os.close(root)
     if found < 0:
-        return False  # the file is on another file system, or is gone
+        return "a deleted file" if ctypes.get_errno() == errno.ESTALE else ""
     try:
-        return stat.S_ISLNK(os.fstat(found).st_mode)
+        status = os.fstat(found)
     finally:
         os.close(found)
+    if not status.st_nlink:
+        return "a deleted file"
+    return "a symbolic link" if stat.S_ISLNK(status.st_mode) else ""
+
+
+def _is_corked(pid: int, fd: int) -> bool:
+    if not os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname").startswith(b"UDP"):
+        return False
+    # The descriptor may have been closed, or be another file's by now.
+    with (
+        contextlib.suppress(OSError),
+        duplicated(pid, fd) as mine,
+        socket.socket(fileno=os.dup(mine)) as one,
+    ):
+        return bool(one.getsockopt(socket.IPPROTO_UDP, _UDP_CORK))
+    return False
 
 
 def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A refused move names the true obstacle in plain words, and `--check` agrees."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from support.clusters import wait_until
+from support.talks import read_line
+
+pytestmark = pytest.mark.reuses
+
+HEAD = """\
+import ctypes, os, signal, socket, subprocess, tempfile, threading, time
+libc = ctypes.CDLL(None)
+"""
+TAIL = "\nprint(os.getpid(), flush=True)\ntime.sleep(1000)"
+
+OBSTACLES = {
+    "watches a deleted file (inotify)": (
+        "file = tempfile.NamedTemporaryFile(dir='/root')\n"
+        "libc.inotify_add_watch(libc.inotify_init(), file.name.encode(), 2); os.unlink(file.name)"
+    ),
+    "is a UDP socket with UDP_CORK set": (
+        "one = socket.socket(type=socket.SOCK_DGRAM); one.setsockopt(socket.IPPROTO_UDP, 1, 1)"
+    ),
+    "has a pending SIGTRAP": (
+        "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTRAP])\n"
+        "signal.raise_signal(signal.SIGTRAP)"
+    ),
+    "has dropped CAP_SETPCAP, and so could not come home": "libc.prctl(24, 8, 0, 0, 0)",
+    "its working directory is this node's own": (
+        "with subprocess.Popen(['true']) as child: os.chdir(f'/proc/{child.pid}')"
+    ),
+}
+
+
+@contextlib.contextmanager
+def running(cluster, code, node=1):
+    with cluster.start_python(node, HEAD + code + TAIL) as process:
+        pid = read_line(process)
+        try:
+            yield pid
+        finally:
+            cluster.run(node, "kill", "-9", pid)
+
+
+@pytest.mark.parametrize("reason", OBSTACLES)
+def test_an_obstacle(trio, reason):
+    with running(trio, OBSTACLES[reason]) as pid:
+        for word in "--check", "2":
+            refused = trio.try_run(1, "migrate", word, pid)
+            assert refused.status == 1
+            assert reason in refused.out + refused.err
+
+
+def test_a_port_in_use(trio):
+    listens = "server = socket.create_server(('', 7301))"
+    with running(trio, listens) as pid, running(trio, listens, 2):
+        assert "its port 7301 is in use there" in trio.try_run(1, "migrate", "2", pid).err
+
+
+def test_a_group_whose_first_thread_has_ended(trio):
+    code = (
+        "os.setpgid(0, 0) if os.getpgrp() != os.getpid() else None\n"
+        "threading.Thread(target=time.sleep, args=(1000,)).start()\n"
+        "print(os.getpid(), flush=True); libc.syscall(60, 0)"
+    )
+    with running(trio, code) as pid:
+        status = f"/run/ssi/proc/{pid}/status"
+        wait_until(lambda: "\nState:\tZ" in trio.run(1, "cat", status), "the thread has ended")
+        assert "its first thread has ended" in trio.try_run(1, "migrate", "-g", "2", pid).err
+
+
+def test_a_descriptor_of_a_symbolic_link_moves(trio):
+    code = (
+        "os.symlink('nowhere', link := tempfile.mktemp(dir='/root'))\n"
+        "os.dup2(os.open(link, os.O_PATH | os.O_NOFOLLOW), 9)"
+    )
+    with running(trio, code) as pid:
+        trio.run(1, "migrate", "2", pid)
+        assert trio.run(2, "readlink", f"/proc/{pid}/fd/9").startswith("/root/tmp")
