@@ -36,6 +36,7 @@
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <sys/file.h>
+#include <sys/fsuid.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
@@ -695,6 +696,27 @@ int getsockopt(int fd, int level, int option, void *value, socklen_t *size)
 		return 0;
 	}
 	return result;
+}
+
+/* The firewall asks who has opened a socket (src/ssi/node/firewall.py), and a restored process must
+ * not get a socket that root has opened. The socket's owner does not change. */
+int socket(int family, int type, int protocol)
+{
+	enum { NOBODY = 65534 };
+	uid_t owner;
+	int fd;
+
+	FIND_NEXT(socket);
+	if (!is_restored || (family != AF_INET && family != AF_INET6))
+		return next(family, type, protocol);
+	owner = (uid_t)setfsuid(NOBODY);
+	fd = next(family, type, protocol);
+	(void)setfsuid(owner);
+	if (fd >= 0 && fchown(fd, owner, (gid_t)-1)) {
+		(void)close(fd);
+		return -1;
+	}
+	return fd;
 }
 
 /* A connection keeps the address of its home: the kernel allows that address, as for a proxy. */

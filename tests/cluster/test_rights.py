@@ -72,7 +72,7 @@ def test_only_root_can_bind_the_ports(places):
     assert [port for _, _, port in places if port >= 1024] == [DLM]
 
 
-@pytest.mark.parametrize(("home", "node"), [(1, 1), (2, 2)])
+@pytest.mark.parametrize(("home", "node"), [(1, 1), (2, 2), (1, 2)])
 def test_a_user_reaches_only_the_daemons_that_check_their_callers(cluster, places, home, node):
     closed = [place for place in places if place[2] not in CHECK_CALLERS]
     assert len(closed) >= 6
