@@ -17,11 +17,12 @@ from ssi.host import native
 from ssi.host.build import cpio
 from ssi.host.build.source import PATCHES
 from support.clusters import Cluster, Images, Ssi, started
+from support.power import crash_after
 
 CASES = PATCHES / "upstream"
 ALONE = (
     "uml-read-last-page", "uml-thread-area-eio", "uml-relay-breakpoint", "uml-alternate-stack",
-    "uml-line-throttle", "fifo-nowait",
+    "uml-line-throttle", "uml-map-count", "uml-fork-refused", "uml-user-time", "fifo-nowait",
 )  # fmt: skip
 ON_GFS2 = (
     "gfs2-read-folder",
@@ -49,9 +50,10 @@ def booted(kernel: Path, init: bytes, folder: Path) -> Iterator[subprocess.Popen
     with (folder / "initrd").open("wb") as file:
         cpio.write_archive([cpio.make_file("init", lambda: init, executable=True)], file)
     words = ["initrd=initrd", f"uml_dir={folder}", "con=null", "con0=fd:0,fd:1", "seccomp=on"]
+    # uml-fork-refused needs the limit.
     with subprocess.Popen(
-        [kernel, *words, "quiet"], cwd=folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-        bufsize=0, start_new_session=True,
+        ["prlimit", "--nofile=64", kernel, *words, "quiet"], cwd=folder, stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE, bufsize=0, start_new_session=True,
     ) as process:  # fmt: skip
         try:
             yield process
@@ -92,8 +94,30 @@ def test_two_nodes_append(duo: Cluster, tmp_path: Path) -> None:
         assert list(pool.map(duo.run, (1, 2), [program] * 2, "ab")) == ["ok\n"] * 2
 
 
+def test_data_in_a_mapped_hole_survives_a_crash(duo: Cluster, tmp_path: Path) -> None:
+    duo.restore(1, 2)
+    program = install_case(duo, "gfs2-fsync-log", tmp_path)
+    with crash_after(duo, 2):
+        duo.run(2, program, "write")
+    assert duo.run(1, program) == "ok\n"
+
+
+def test_fsync_covers_the_write_of_another_node(duo: Cluster, tmp_path: Path) -> None:
+    duo.restore(1, 2)
+    with duo.start(1, install_case(duo, "gfs2-fsync-other-node", tmp_path)) as case:
+        assert case.stdin
+        assert case.stdout
+        assert case.stdout.readline() == b"write\n"
+        with crash_after(duo, 2):
+            duo.run(2, "sh", "-c", "echo x >>shared")
+            os.write(case.stdin.fileno(), b"\n")
+            assert case.stdout.readline() == b"crash\n"
+        assert case.communicate(b"\n", timeout=60)[0] == b"ok\n"
+
+
 @pytest.mark.slow
 def test_requests_for_a_removed_node(duo: Cluster) -> None:
+    duo.restore(1, 2)
     script = (CASES / "dlm-lost-with-node.sh").read_text()
     words = ["ssi", "exec", "-c", str(duo.number), "--ramdisk", "1", "--", "sh", "-ec", script]
     case = duo.ssi.person.start(

@@ -64,7 +64,7 @@ def _is_taken(fd: int, key: str, value: str) -> bool:
 def _list_functions() -> frozenset[str]:
     """Return the patches' functions; the read takes too long for ssid's loop."""
     text = Path("/proc/kallsyms").read_text()
-    return frozenset(re.findall(r" ((?:cuse_|file_hold_)\w+)", text))
+    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_shm_)\w+)", text))
 
 
 def _function(name: str) -> Callable[[], bool]:
@@ -91,7 +91,8 @@ FIFOS = Feature(
 )
 
 ALL = (
-    Feature("gfs2", _is_fixed("gfs2"), "O_APPEND of two nodes and fsync lose data"),
+    # The newest of the patches of gfs2 stands for all: an older package lacks some.
+    Feature("gfs2", _function("gfs2_shm_device"), "O_APPEND, fsync and MariaDB lose data"),
     Feature("dlm", _is_fixed("dlm"), "a lock request at a node's death may hang"),
     MOUNTS, IPC, FUTEXES, NOTICES,
     Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
-/* Each fdatasync of overwritten data flushes the disk's cache. Run in GFS2 on a whole disk with a cache. */
+/* Each fdatasync or syncfs after an overwrite flushes the disk's cache. Run in GFS2 on a whole disk with a cache. */
 #define _GNU_SOURCE
 #include <err.h>
 #include <fcntl.h>
@@ -25,10 +25,10 @@ static long count_flushes(dev_t disk)
 	return count;
 }
 
-int main(void)
+static void check(const char *name, int (*call)(int), int flags)
 {
-	static char data[8192];
-	const int fd = open("overwritten", O_CREAT | O_WRONLY, 0600);
+	static _Alignas(4096) char data[8192];
+	const int fd = open("overwritten", O_CREAT | O_WRONLY | flags, 0600);
 	struct stat file;
 	long count;
 
@@ -36,11 +36,17 @@ int main(void)
 		err(1, "open");
 	count = count_flushes(file.st_dev);
 	for (int i = 0; i < ROUNDS; i++)
-		if (pwrite(fd, data, sizeof(data), 0) < 0 || fdatasync(fd))
+		if (pwrite(fd, data, sizeof(data), 0) < 0 || call(fd))
 			err(1, "write");
 	count = count_flushes(file.st_dev) - count;
 	if (count < ROUNDS)
-		errx(1, "%ld flushes for %d calls", count, ROUNDS);
+		errx(1, "%ld flushes for %d calls of %s", count, ROUNDS, name);
+}
+
+int main(void)
+{
+	check("fdatasync", fdatasync, 0);
+	check("syncfs", syncfs, O_DIRECT);
 	puts("ok");
 	return 0;
 }

@@ -44,7 +44,8 @@ SCRIPTS = {
 
 def _list_fixes() -> list[Path]:
     mails = [one for one in read_patches() if re.search("/upstream/(gfs2|dlm)-", str(one))]
-    return [*mails, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
+    own = ("patches/gfs2-shm-device.patch", "machine/gfs2-fifo-one-node.patch")
+    return [*mails, *(IMAGE / "kernel" / name for name in own)]
 
 
 def _unpack(tarball: Path, sources: Path) -> None:
