@@ -3,8 +3,9 @@
  * The SSI filter selects the system calls that ssid sees before the kernel runs them.
  *
  * The filter holds calls that name a foreign process, by PID or descriptor; calls that name a
- * process group, whose members may be anywhere; and calls that name a foreign System V IPC object,
- * by identifier or key. A call that names nothing foreign stays in the kernel, at no further cost.
+ * process group, whose members may be anywhere; calls that name a foreign System V IPC object,
+ * by identifier or key; and sync and syncfs, which concern the caches of all nodes. A call that names
+ * nothing foreign stays in the kernel, at no further cost.
  */
 #ifndef SSI_FILTER_H
 #define SSI_FILTER_H
@@ -111,7 +112,7 @@ static void filter_ipc(struct sock_filter *code, uint32_t range)
  */
 static int filter_install(uint32_t first, uint32_t range)
 {
-	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 20 + IPC_BLOCK };
+	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 22 + IPC_BLOCK };
 	const uint32_t end = first + (1U << PID_BITS);
 	struct sock_filter code[HEAD + CALLS * EACH + 1];
 	struct sock_fprog program = { .filter = code };
@@ -145,6 +146,8 @@ static int filter_install(uint32_t first, uint32_t range)
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JGE, __NR_semget, 0, IPC_BLOCK);
 	filter_ipc(&code[at], range);
 	at += IPC_BLOCK;
+	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_sync, 2, 0);
+	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_syncfs, 1, 0);
 	/* ssid finds out which process the descriptor names. */
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_pidfd_send_signal, 0, 1);
 	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_USER_NOTIF);

@@ -18,6 +18,7 @@ from ssi.node.porter.taking import Taking
 from ssi.node.programs import Programs
 from ssi.node.queues.service import Queues
 from ssi.node.space import ProcessSpace
+from ssi.node.syncs import Syncs
 from ssi.node.unix.service import UnixSockets
 
 
@@ -29,6 +30,7 @@ class Shared:
             ics, launcher, space.asking, space.device, space.places.stand_ins.devices_shown
         )
         Programs(space.asking, ics, space.device)
+        Syncs(space.asking, ics, space.foreign.judges)
         UnixSockets(cluster, ics, space.porter, space.asking, space.device)
         taking = Taking(cluster, space.porter)
         fifos = Fifos(cluster, ics, space.porter, space.asking, space.device)
