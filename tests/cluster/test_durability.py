@@ -30,7 +30,9 @@ def duo(booted: Cluster) -> Cluster:
 
 
 @pytest.mark.parametrize("prefix", [(), ("onnode", "2")])
-def test_no_file_of_the_root_looks_like_shared_memory(duo: Cluster, prefix) -> None:
+def test_no_file_of_the_root_looks_like_shared_memory(
+    duo: Cluster, prefix: tuple[str, ...]
+) -> None:
     """MariaDB never syncs a log that has the device number of /dev/shm."""
     shm, root = duo.run(1, *prefix, "stat", "-Lc%d", "/dev/shm", "/var/lib").split()
     assert shm != root

@@ -43,9 +43,9 @@ SCRIPTS = {
 
 
 def _list_fixes() -> list[Path]:
-    mails = [one for one in read_patches() if re.search("/upstream/(gfs2|dlm)-", str(one))]
-    own = ("patches/gfs2-shm-device.patch", "machine/gfs2-fifo-one-node.patch")
-    return [*mails, *(IMAGE / "kernel" / name for name in own)]
+    wanted = "/upstream/(gfs2|dlm)-|/gfs2-(shm-device|sync-unlink)"
+    fixes = [one for one in read_patches() if re.search(wanted, str(one))]
+    return [*fixes, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
 
 
 def _unpack(tarball: Path, sources: Path) -> None:
