@@ -122,6 +122,18 @@ def test_the_next_init_node_takes_over(trio: Cluster) -> None:
     assert read(trio, RUNS)[-1] == f"{left[0]} a", "init stays where it is"
 
 
+def test_a_moved_entry_ends_before_the_next_init_node_starts_it(trio: Cluster) -> None:
+    add_entries(trio, f"sv:3:respawn:{SERVICE} a </dev/null >/dev/null 2>&1")
+    first = init_node(trio)
+    heir, third = sorted({1, 2, 3} - {first})
+    wait_until(lambda: services(trio) == [(first, "a")], "the service runs")
+    trio.run(first, "migrate", str(third), trio.run(first, "pgrep", "-f", "^service-a").strip())
+    assert services(trio) == [(third, "a")]
+    trio.crash(first)
+    wait_until(lambda: (heir, "a") in services(trio), "the next init node runs the service")
+    assert services(trio) == [(heir, "a")]
+
+
 def test_entries_say_where_they_run(trio: Cluster) -> None:
     add_entries(trio, f"al:3:respawn@all:{SERVICE} all", f"tw:3:respawn@2:{SERVICE} two")
     everywhere = [(1, "all"), (2, "all"), (2, "two"), (3, "all")]

@@ -236,6 +236,27 @@ def test_only_what_floats_is_moved(trio: Cluster) -> None:
     trio.crash(node)
     wait_until(lambda: slot(trio, "floats")["node"] == other, "it is followed")
     assert wait_running(trio, "floats") == (other, number)
+    # Away from its home the program leaves no ghost behind: the slot goes along.
+    trio.add(node)
+    (third,) = {1, 2, 3} - {node, other}
+    trio.run(other, "migrate", str(third), str(number))
+    wait_until(lambda: slot(trio, "floats")["node"] == third or slot(trio, "floats")["errors"],
+               "the departure is noticed")  # fmt: skip
+    assert slot(trio, "floats")["errors"] == 0
+    assert wait_running(trio, "floats") == (third, number)
+
+
+@pytest.mark.slow
+def test_a_child_on_another_node_ends_before_the_next_run(trio: Cluster) -> None:
+    write(trio, "/usr/local/sbin/parent", '#!/bin/sh\nonnode 1 /usr/local/sbin/kept "$1"\n')
+    path = configure(trio, "child", path="/usr/local/sbin/parent")
+    trio.run(1, "spawndaemon", "-F", "3", "-r", path)
+    wait_until(lambda: processes(trio, "child"), "the child runs")
+    first = processes(trio, "child")
+    trio.crash(3)
+    wait_until(lambda: read(trio, TWICE) or len(read(trio, STARTS)) == 2, "the next run begins")
+    assert read(trio, TWICE) == []
+    assert not set(first) & set(processes(trio, "child"))
 
 
 @pytest.mark.slow

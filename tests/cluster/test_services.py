@@ -10,7 +10,7 @@ import pytest
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.packages import install_packages
 
-ONCE = {"cron", "nginx", "webhook"}
+ONCE = {"cron", "mosquitto", "nginx", "redis-server", "webhook"}
 
 JOB = "* * * * * root date >>/root/job\n"
 
@@ -20,7 +20,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
     """Three nodes with services from Debian, of which webhook's package has no script."""
     with started(ssi, 3, "-m", "400") as cluster:
         cluster.run(1, "sh", "-c", "echo '[]' >/etc/webhook.conf")
-        install_packages(cluster, "cron", "nginx", "webhook", "acl")
+        install_packages(cluster, "cron", "nginx", "webhook", "acl", "mosquitto", "redis-server")
         cluster.run(1, "tee", "/etc/cron.d/job", given=JOB.encode())
         # A test that runs first crashes node 1 at once.
         cluster.run(1, "sync")
@@ -56,6 +56,13 @@ def wait_services(cluster: Cluster, **others: list[int]) -> None:
     wait_until(lambda: running(cluster, *wanted) == wanted, f"these run: {wanted}")
 
 
+def add_unit(cluster: Cluster, name: str, *lines: str) -> None:
+    """Write and enable a unit, and have init start it."""
+    unit = "\n".join(("[Service]", *lines, "[Install]", "WantedBy=multi-user.target", ""))
+    cluster.run(1, "tee", f"/etc/systemd/system/{name}.service", given=unit.encode())
+    cluster.run(1, "sh", "-c", f"systemctl enable {name} && telinit q")
+
+
 def test_what_apt_installs_runs_once_or_everywhere(trio: Cluster) -> None:
     wait_services(trio, sshd=[1, 2, 3])
 
@@ -89,21 +96,75 @@ def test_a_service_is_looked_after_from_any_node(trio: Cluster) -> None:
 def test_a_line_of_inittab_moves_a_service(trio: Cluster) -> None:
     other = max({1, 2, 3} - {init_node(trio)})
     trio.run(1, "cp", "/etc/inittab.ssi", "/etc/inittab.kept")
-    line = f"we:2345:service@{other}:nginx\n"
+    line = f"we:2345:service@{other}:nginx mosquitto\n"
     trio.run(1, "tee", "-a", "/etc/inittab.ssi", given=line.encode())
     trio.run(1, "telinit", "q")
-    wait_services(trio, nginx=[other])
+    wait_services(trio, nginx=[other], mosquitto=[other])
     trio.run(1, "mv", "/etc/inittab.kept", "/etc/inittab.ssi")
     trio.run(1, "telinit", "q")
     wait_services(trio)
 
 
+def pids(cluster: Cluster, name: str) -> list[str]:
+    return cluster.try_run(min(cluster.nodes()), "pgrep", "-x", name).out.split()
+
+
+def test_a_services_process_is_not_moved(trio: Cluster) -> None:
+    wait_services(trio)
+    other = max({1, 2, 3} - {init_node(trio)})
+    for name in "redis-server", "cron":
+        refused = trio.try_run(other, "migrate", "--check", min(pids(trio, name), key=int))
+        assert "is part of a service" in refused.out + refused.err
+    # At 127.0.0.1, its port alone would keep the server on its node.
+    trio.run(other, "sed", "-i", "s/^bind .*/bind 0.0.0.0/", "/etc/redis/redis.conf")
+    trio.run(other, "service", "redis-server", "restart")
+    (pid,) = pids(trio, "redis-server")
+    assert "is part of a service" in trio.try_run(other, "migrate", str(other), pid).err
+
+
+def test_the_processes_count_and_not_the_scripts_word(trio: Cluster) -> None:
+    """The script of Debian 13's mosquitto looks for a PID file that the broker does not write."""
+    wait_services(trio)
+    (first,) = pids(trio, "mosquitto")
+    assert "is running" in trio.run(2, "service", "mosquitto", "status")
+    trio.run(2, "service", "mosquitto", "start")
+    assert pids(trio, "mosquitto") == [first]
+    trio.run(2, "service", "mosquitto", "restart")
+    wait_until(lambda: set(pids(trio, "mosquitto")) - {first}, "another broker runs")
+    assert first not in pids(trio, "mosquitto")
+    trio.run(2, "service", "mosquitto", "stop")
+    assert running(trio, "mosquitto") == {"mosquitto": []}
+    assert trio.try_run(2, "service", "mosquitto", "status").status == 3
+    trio.run(2, "service", "mosquitto", "start")
+
+
+LOGIN = """\
+mkdir -p /root/.ssh; ssh-keygen -qN '' -t ed25519 -f /root/key
+cat /root/key.pub >>/root/.ssh/authorized_keys
+ssh -i /root/key -o StrictHostKeyChecking=no node2 'service ssh restart >/dev/null 2>&1
+    sleep 1000 </dev/null >/dev/null 2>&1 & migrate 3 $! && where_pid $!; kill $!'
+"""
+
+
+def test_a_login_is_no_part_of_sshds_service(trio: Cluster) -> None:
+    wait_services(trio, sshd=[1, 2, 3])
+    assert trio.run(1, "sh", "-c", LOGIN).split() == ["3"]
+
+
 def test_the_next_node_takes_services_over(trio: Cluster) -> None:
     first = init_node(trio)
-    trio.crash(first)
     left = min({1, 2, 3} - {first})
+    # A service's process on another node outlives the service's node.
+    add_unit(trio, "afar", f"ExecStart=/usr/bin/onnode {left} /bin/sleep 1000001")
+    afar = ("sh", "-c", "SSI_PROC=local pgrep -xf '/bin/sleep 1000001'")
+    wait_until(lambda: trio.try_run(left, *afar).out, "the service runs afar")
+    stray = trio.run(left, *afar)
+    trio.run(first, "sync")
+    trio.crash(first)
     wait_until(lambda: init_node(trio) == left, "there is another init node")
     wait_services(trio)
+    wait_until(lambda: trio.try_run(left, *afar).out not in {"", stray}, "the service runs anew")
+    assert stray.strip() not in trio.run(left, *afar).split()
     trio.add(first)
     wait_services(trio, sshd=[1, 2, 3])
     # Root has never logged in.

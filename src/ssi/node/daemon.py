@@ -37,6 +37,7 @@ from ssi.node.init.services import InitServices
 from ssi.node.launcher import Launcher
 from ssi.node.leave import give_up, leave, power_off
 from ssi.node.leveller.service import Leveller
+from ssi.node.lineages import Lineages
 from ssi.node.local import LocalServer
 from ssi.node.logs import NodeLog
 from ssi.node.members import Members
@@ -91,7 +92,8 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
         proc = Proc(
             cluster, ics, launcher, space.places, Control(space.departures, space.obstacles)
         )
-        init = InitServices(cluster, launcher, settings.console, space.foreign.find)
+        lineages = Lineages(cluster, space.asking, space.places, ics)
+        init = InitServices(cluster, launcher, settings.console, lineages)
         Runner(launcher).register(ics)
         leveller = Leveller(cluster, ics, space)
         address = ClusterAddress(
@@ -100,7 +102,7 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
         local = LocalServer(prepare=lambda: cluster.wait_known(within_s=KNOWN_S))
         for applets in (
             Query(settings.cluster, cluster, settings.addresses), Api(settings.cluster, cluster),
-            InitApplets(cluster), RegisterApplet(cluster), ServiceApplet(cluster),
+            InitApplets(cluster), RegisterApplet(cluster), ServiceApplet(cluster, lineages),
             KeepaliveApplets(cluster, space.foreign),
             Onall(ics, cluster), ProcessApplets(space.foreign, space.places, launcher),
             Onnode(cluster, ics, space, leveller), Fastnode(leveller.loads),

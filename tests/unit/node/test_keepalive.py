@@ -16,7 +16,7 @@ from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.node.cpg import MAX_MESSAGE
 from ssi.node.keepalive.accounts import find_account
 from ssi.node.keepalive.config import Group, Member, parse_config
-from ssi.node.keepalive.plan import find_moved, list_steps, next_time
+from ssi.node.keepalive.plan import find_moved, lineage_of, list_steps, next_time
 from ssi.node.keepalive.record import parse_record, render_record
 from ssi.node.state.inittab import parse_inittab
 from ssi.node.state.keepalive import Keepalive
@@ -142,11 +142,25 @@ def test_a_program_that_had_moved_is_followed_where_it_lives_on() -> None:
     members.start()
     members.kill(1)
     (step,) = list_steps(members.state, members.now)
-    assert find_moved(members.state, step) == 1
+    assert find_moved(members.state, step) == members.slot(1)
     there = {"node": 3, "boot": members.state.view.boot_of(3), "follow": True}
     members.apply("keepalive", "place", **{**step.fields, **there})
     slot = members.slot(1)
     assert (members.nodes(), slot.pid, slot.state) == ([3], 1, S.OK)
+
+
+def test_a_slot_follows_its_process_from_node_to_node() -> None:
+    members = Members(1, 2, 3)
+    members.register(program(floats=True))
+    members.start()
+    before = members.slot(1)
+    members.apply("keepalive", "moved", run=1, node=3, boot=members.state.view.boot_of(3))
+    members.apply("keepalive", "ended", run=1, status=-1, left=False, time=1.0)
+    members.decide()
+    slot = members.slot(1)
+    assert (members.nodes(), slot.pid, slot.state, slot.errors) == ([3], 1, S.OK, 0)
+    assert lineage_of(slot) == lineage_of(before)
+    assert not [event for event in members.state.timeline.events if "/bin/a" in event.text]
 
 
 def test_a_node_that_leaves_gives_its_programs_away() -> None:

@@ -1,23 +1,47 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""servicenodes: where a service runs, for its script (usr/lib/ssi/initscript in the root)."""
+"""servicenodes: a service's nodes and processes, for the root's initscript and runservice."""
 
 from __future__ import annotations
 
+import contextlib
 from argparse import Namespace
 
+from ssi.common.errors import UsageError
 from ssi.common.nodes import fold_nodes
 from ssi.node.applets.arguments import Parser, parsed
+from ssi.node.applets.rights import check_root
 from ssi.node.cluster import Cluster
 from ssi.node.init.installed import propose_services
+from ssi.node.init.rc import END_S, choose_own
+from ssi.node.init.scripts import read_unit
+from ssi.node.init.units import name_daemon, parse_unit
+from ssi.node.lineages import Choice, Lineages, list_chosen
 from ssi.node.local import LocalServer, Output, Request
+from ssi.node.marks import Mark, number_name
+from ssi.node.processes import read_status
+from ssi.node.root import SYSROOT
 from ssi.node.state.services import find_line
+from ssi.node.waiting import by_own_thread
+
+PEOPLE = range(1000, 60000)
+"""The IDs of people's accounts. Any user can copy a mark, but must not prevent a start by that."""
+
+
+def _list_running(choice: Choice) -> list[int]:
+    found = []
+    for pid in list_chosen(choice):
+        with contextlib.suppress(ProcessLookupError):
+            if int(read_status(pid)["Uid"][0]) not in PEOPLE:
+                found.append(pid)
+    return found
 
 
 class ServiceApplet:
     """The command."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, lineages: Lineages) -> None:
         self._cluster = cluster
+        self._lineages = lineages
 
     def register(self, server: LocalServer) -> None:
         """Register the applet with `server`."""
@@ -25,6 +49,10 @@ class ServiceApplet:
 
     async def run(self, words: Namespace, request: Request, output: Output) -> int:
         """Print the nodes that a service is for, after looking which services there are now."""
+        if words.processes or words.end:
+            if not words.name or "/" in words.name:
+                raise UsageError("--processes and --end need the name of a service")
+            return await self._attend(words, request, output)
         if request.uid == 0:
             await propose_services(self._cluster)
         state = self._cluster.known
@@ -35,6 +63,23 @@ class ServiceApplet:
             await output.write(f"{fold_nodes(nodes if line else [self._cluster.node])}\n")
         return 0
 
+    async def _attend(self, words: Namespace, request: Request, output: Output) -> int:
+        choice = choose_own(self._cluster, words.name)
+        # The forks of a daemon such as sshd are its users' sessions, and outlive a restart.
+        daemon = name_daemon(
+            parse_unit(await by_own_thread(lambda: read_unit(SYSROOT, words.name)))
+        )
+        if words.processes:
+            mark = Mark(choice.lineage, self._cluster.node, service=True, name=number_name(daemon))
+            pids = [] if daemon else await by_own_thread(lambda: _list_running(choice))
+            await output.write(f"{mark.limit} {' '.join(map(str, pids))}\n")
+            return 0
+        check_root(request.uid, "end a service")
+        if not daemon:
+            choices = self._lineages.everywhere(choice)
+            await self._lineages.end(choices, f"service {words.name}", within_s=END_S)
+        return 0
+
 
 def _parser() -> Parser:
     parser = Parser(
@@ -43,4 +88,11 @@ def _parser() -> Parser:
         "also has the cluster's init look which services are installed.",
     )
     parser.add_argument("name", metavar="NAME", nargs="?", help="a script's name in /etc/init.d")
+    instead = parser.add_mutually_exclusive_group()
+    instead.add_argument(
+        "--processes", action="store_true", help="print its mark, and its processes on this node"
+    )
+    instead.add_argument(
+        "--end", action="store_true", help="end the processes that this node has started for it"
+    )
     return parser

@@ -11,9 +11,12 @@ from collections.abc import Mapping
 
 from ssi.common.changes import Changes
 from ssi.node.cluster import Cluster
-from ssi.node.init.jobs import Jobs
-from ssi.node.init.plan import Task, list_lasting, list_tasks
+from ssi.node.init.jobs import TERM_S, Jobs
+from ssi.node.init.plan import Task, lineage_of, list_lasting, list_tasks
 from ssi.node.init.rc import Rc
+from ssi.node.init.strays import end_strays
+from ssi.node.lineages import Lineages
+from ssi.node.marks import Mark
 from ssi.node.state.services import PREFIX as SERVICE
 
 logger = logging.getLogger(__name__)
@@ -57,12 +60,13 @@ class _Run:
 class Executor:
     """Follows the plan."""
 
-    def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
+    def __init__(self, cluster: Cluster, jobs: Jobs, lineages: Lineages) -> None:
         self.changes = Changes()
         """Notified when a job has ended."""
         self._cluster = cluster
         self._jobs = jobs
-        self._rc = Rc(cluster, jobs)
+        self._lineages = lineages
+        self._rc = Rc(cluster, jobs, lineages)
         self._runs: dict[str, _Run] = {}
         self._again = asyncio.Event()
         self._closed = False
@@ -129,10 +133,16 @@ class Executor:
     async def _follow(self, key: str, task: Task) -> None:
         if task.is_service:
             await self._rc.keep(key, task)
-        elif task.is_kept:
-            await self._keep(key, task)
+            return
+        mark = None
+        if task.is_exclusive:
+            mark = Mark(lineage_of(task.entry.id), self._cluster.node, floats=True)
+            if key not in self._jobs.find():
+                await end_strays(self._cluster, self._lineages, task, within_s=TERM_S)
+        if task.is_kept:
+            await self._keep(key, task, mark)
         else:
-            await self._run_once(key, task)
+            await self._run_once(key, task, mark)
 
     async def _stop(self, key: str, run: _Run) -> None:
         if run.running:
@@ -147,14 +157,14 @@ class Executor:
         self._again.set()
         self.changes.tell()
 
-    async def _run_once(self, key: str, task: Task) -> None:
-        status = await self._jobs.run_entry(key, task.entry)
+    async def _run_once(self, key: str, task: Task, mark: Mark | None) -> None:
+        status = await self._jobs.run_entry(key, task.entry, mark)
         if status:
             logger.warning("entry %s ended with status %d", task.entry.id, status)
         self._cluster.propose("init", "ran", **dataclasses.asdict(task.mark))
         self.changes.tell()
 
-    async def _keep(self, key: str, task: Task) -> None:
+    async def _keep(self, key: str, task: Task, mark: Mark | None) -> None:
         respawns = Respawns()
         loop = asyncio.get_running_loop()
         while True:
@@ -164,6 +174,6 @@ class Executor:
                     task.entry.id, FAST, FAST_S, pause_s,
                 )  # fmt: skip
                 await asyncio.sleep(pause_s)
-            status = await self._jobs.run_entry(key, task.entry)
+            status = await self._jobs.run_entry(key, task.entry, mark)
             logger.info("entry %s ended with status %d", task.entry.id, status)
             self._jobs.forget(key)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ctypes
+import dataclasses
 import logging
 import os
 import signal
@@ -13,6 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ssi.node.cluster import Cluster
 from ssi.node.launcher import Launcher, Program
+from ssi.node.marks import Mark, make_limits
 from ssi.node.root import SYSROOT
 from ssi.node.state.inittab import Entry
 
@@ -78,17 +80,21 @@ class Jobs:
             "SSI_NODE": str(self._cluster.node),
         }  # fmt: skip
 
-    async def run_entry(self, key: str, entry: Entry) -> int:
+    async def run_entry(self, key: str, entry: Entry, mark: Mark | None = None) -> int:
         """Run the command of a line of inittab.ssi, as `run` does."""
         # As in inittab: the command is a line for the shell, which execs the program.
-        return await self.run(key, ["/bin/sh", "-c", f"exec {entry.command}"], self.environment)
+        argv = ["/bin/sh", "-c", f"exec {entry.command}"]
+        return await self.run(key, argv, self.environment, mark)
 
-    async def run(self, key: str, argv: Sequence[str], environment: Mapping[str, str]) -> int:
+    async def run(
+        self, key: str, argv: Sequence[str], environment: Mapping[str, str],
+        mark: Mark | None = None,
+    ) -> int:  # fmt: skip
         """Run `argv` to its end, or the job of that key that runs or has ended; return its status.
 
         Cancellation leaves the job alone.
         """
-        pid = await self._start(key, Program(argv, environment))
+        pid = await self._start(key, Program(argv, environment), mark)
         status = os.waitstatus_to_exitcode(await self._launcher.wait(key))
         if key not in self._launcher.keys:
             # The launcher was killed, and the job may be alive; the job must not run twice.
@@ -115,9 +121,12 @@ class Jobs:
         if status:
             logger.warning("%s ended with status %d", what, status)
 
-    async def _start(self, key: str, program: Program) -> int:
+    async def _start(self, key: str, program: Program, mark: Mark | None) -> int:
         while True:
             try:
+                if mark:
+                    limits = make_limits(self._launcher.pid, mark)
+                    program = dataclasses.replace(program, limits=limits)
                 with _open_standard() as standard:
                     return await self._launcher.start(key, program, standard)
             except OSError as error:  # no memory, too many processes: a temporary error

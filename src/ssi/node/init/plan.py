@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import re
 
+from ssi.node.marks import number_lineage
 from ssi.node.state.init import Mark, Phase
 from ssi.node.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
 from ssi.node.state.services import ACTION, place_services
@@ -30,6 +32,21 @@ class Task:
     def is_service(self) -> bool:
         """Whether the distribution's script starts and stops the entry."""
         return self.entry.action == ACTION
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether the processes that a former node has left must end before the entry starts.
+
+        An entry for all nodes has no former node, and a getty's descendants are its users'.
+        """
+        entry = self.entry
+        is_login = not self.is_service and re.match(r"\S*getty\s", entry.command)
+        return entry.where != "all" and entry.action != "shutdown" and not is_login
+
+
+def lineage_of(entry_id: str) -> int:
+    """Return the number of the lineage of an entry's processes."""
+    return number_lineage("entry", entry_id)
 
 
 def _in_order(state: State) -> list[Entry]:

@@ -2,7 +2,8 @@
 """Starts and ends the distribution's services on this node, by their scripts in /etc/init.d.
 
 One script runs at a time, in order. A node holds a service, in the replicated state, from before
-the start until after the end: the next node to run the service waits for the release.
+the start until after the end of its processes:
+the next node to run the service waits for the release.
 """
 
 from __future__ import annotations
@@ -11,22 +12,25 @@ import asyncio
 
 from ssi.node.cluster import Cluster
 from ssi.node.init.jobs import PATH, Jobs
-from ssi.node.init.plan import Task, list_tasks
-from ssi.node.state.services import Claim, is_free
+from ssi.node.init.plan import Task, lineage_of, list_tasks
+from ssi.node.init.strays import end_strays
+from ssi.node.lineages import Choice, Lineages
+from ssi.node.state.services import PREFIX, Claim, is_free
+
+END_S = 30.0
+"""From SIGTERM to SIGKILL, for the processes that a service's script has left."""
 
 ENVIRONMENT = {
     "PATH": PATH, "LANG": "C.UTF-8", "TERM": "linux", "SSI_PROC": "local",
 }  # fmt: skip
 
 # SSI_PROC: some scripts look for their daemon by name, and must not find another node's daemon.
-# SSI_SERVICE tells the script that it is on the right node (image/rootfs/tree/usr/lib/lsb). The
-# lock keeps out a script that a user has called. The script's output goes to the node's syslog
+# The lock keeps out a script that a user has called. The script's output goes to the node's syslog
 # through a file: a daemon that keeps its output open would have a pipe's reader wait for ever.
 SCRIPT = """\
 [ -x "/etc/init.d/$1" ] || exit 0
-export SSI_SERVICE="/etc/init.d/$1"
 said=/run/rc.$1.said
-flock -o "/run/rc.$1" "$SSI_SERVICE" "$2" </dev/null >"$said" 2>&1
+flock -o "/run/rc.$1" /usr/lib/ssi/runservice "/etc/init.d/$1" "$2" </dev/null >"$said" 2>&1
 status=$?
 [ ! -s "$said" ] || logger -t "$1" -f "$said" 2>/dev/null
 rm -f "$said"
@@ -34,12 +38,19 @@ exit $status
 """
 
 
+def choose_own(cluster: Cluster, name: str) -> Choice:
+    """Return the processes of service `name`, except those that other living nodes have started."""
+    others = cluster.state.view.alive - {cluster.node}
+    return Choice(lineage_of(PREFIX + name), spared=tuple(sorted(others)))
+
+
 class Rc:
     """This node's part in the distribution's services."""
 
-    def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
+    def __init__(self, cluster: Cluster, jobs: Jobs, lineages: Lineages) -> None:
         self._cluster = cluster
         self._jobs = jobs
+        self._lineages = lineages
         self._turn = asyncio.Lock()
 
     def find_held(self) -> set[str]:
@@ -60,6 +71,8 @@ class Rc:
         if name not in self.find_held():
             self._propose("hold", name)
         await self._cluster.changes.wait_for(lambda: self._may_start(task))
+        if task.is_exclusive and key not in self._jobs.find():
+            await end_strays(self._cluster, self._lineages, task, within_s=END_S)
         async with self._turn:
             await self._run(key, name, "start")
         await asyncio.Event().wait()
@@ -78,6 +91,9 @@ class Rc:
         key = f"end.{name}"
         async with self._turn:
             await self._run(key, name, "stop")
+        # The script may be gone with its package, or may have run out of time.
+        here = {self._cluster.node: choose_own(self._cluster, name)}
+        await self._lineages.end(here, f"service {name}", within_s=END_S)
         self._jobs.forget(key)
         self._propose("release", name)
 

@@ -25,7 +25,7 @@ WANTED = "etc/systemd/system/multi-user.target.wants"
 """Links that `deb-systemd-helper enable` and `systemctl enable` make."""
 
 
-def _read_unit(root: Path, name: str) -> str:
+def read_unit(root: Path, name: str) -> str:
     """Return the unit with its drop-ins; empty if the unit is missing or masked."""
     own = root / UNITS[0] / f"{name}.service"
     if own.is_symlink() and os.fspath(own.readlink()) == os.devnull:
@@ -40,7 +40,7 @@ def _find_enabled(root: Path) -> dict[str, str]:
     """Return the units that are enabled, by name."""
     enabled = {}
     for name in sorted(link.stem for link in (root / WANTED).glob("*.service")):
-        if is_service(name) and "@" not in name and (text := _read_unit(root, name)):
+        if is_service(name) and "@" not in name and (text := read_unit(root, name)):
             enabled[name] = text
     return enabled
 

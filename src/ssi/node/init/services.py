@@ -12,20 +12,20 @@ from ssi.node.init.events import Events
 from ssi.node.init.executor import Executor
 from ssi.node.init.inittab import begin
 from ssi.node.init.jobs import Jobs
-from ssi.node.keepalive.decider import FindProcess
 from ssi.node.keepalive.service import KeepaliveService
 from ssi.node.launcher import Launcher
+from ssi.node.lineages import Lineages
 
 
 class InitServices:
     """Entries, events, keys and keepalive; Descent uses `executor` to take the node down."""
 
     def __init__(
-        self, cluster: Cluster, launcher: Launcher, console: str, find: FindProcess
+        self, cluster: Cluster, launcher: Launcher, console: str, lineages: Lineages
     ) -> None:
         jobs = Jobs(cluster, launcher, console)
-        self.executor = Executor(cluster, jobs)
-        self._keepalive = KeepaliveService(cluster, launcher, find)
+        self.executor = Executor(cluster, jobs, lineages)
+        self._keepalive = KeepaliveService(cluster, launcher, lineages)
         self._cluster = cluster
         self._events = Events(cluster, jobs)
         self._keys = CtrlAltDel(cluster, jobs)

@@ -82,6 +82,15 @@ class _Writer:
         return [_render_command(value) for value in self.all(key)]
 
 
+def name_daemon(unit: Unit) -> str:
+    """Return the name of a unit's main process if its children outlive the service, else ""."""
+    writer = _Writer("", unit)
+    if writer.one("KillMode") not in {"process", "none"}:
+        return ""
+    words = writer.one("ExecStart").lstrip("-@:+!").split()
+    return words[0].rpartition("/")[2] if words else ""
+
+
 def _render_word(word: str) -> str:
     """Return a word of a command for the shell; systemd replaces variables in it, and no more."""
     if re.fullmatch(r"\$\w+", word):

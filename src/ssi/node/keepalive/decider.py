@@ -6,22 +6,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 
 from ssi.node.cluster import Cluster
-from ssi.node.keepalive.plan import Step, find_moved, list_steps, next_time
+from ssi.node.keepalive.plan import Step, find_moved, lineage_of, list_steps, next_time
+from ssi.node.lineages import Choice, Lineages
 from ssi.node.state.state import State
-
-FindProcess = Callable[[int], Awaitable[int | None]]
-"""Returns the node on which a process runs, None if there is none."""
 
 
 class Decider:
     """Proposes each step of the plan once."""
 
-    def __init__(self, cluster: Cluster, find: FindProcess) -> None:
+    def __init__(self, cluster: Cluster, lineages: Lineages) -> None:
         self._cluster = cluster
-        self._find = find
+        self._lineages = lineages
         self._proposed: tuple[Step, ...] = ()
 
     async def run(self) -> None:
@@ -52,8 +50,10 @@ class Decider:
 
     async def _find_moved(self, state: State, step: Step) -> Mapping[str, object]:
         """Return the node where the program lives on, if the program had left its slot's node."""
-        pid = find_moved(state, step)
-        node = await self._find(pid) if pid else None
+        slot = find_moved(state, step)
+        if slot is None:
+            return {}
+        node = await self._lineages.locate(Choice(lineage_of(slot), floats=True), slot.pid)
         if node is None:
             return {}
         return {"node": node, "boot": state.view.boot_of(node), "follow": True}

@@ -9,14 +9,16 @@ from collections.abc import Collection
 from ssi.node.cluster import Cluster
 from ssi.node.keepalive.run import PREFIX, Run
 from ssi.node.launcher import Launcher
+from ssi.node.lineages import Lineages
 
 
 class Keeper:
     """Follows a run for each slot that this node holds."""
 
-    def __init__(self, cluster: Cluster, launcher: Launcher) -> None:
+    def __init__(self, cluster: Cluster, launcher: Launcher, lineages: Lineages) -> None:
         self._cluster = cluster
         self._launcher = launcher
+        self._lineages = lineages
         self._runs: dict[int, tuple[Run, asyncio.Task[None]]] = {}
         self._closed = False
 
@@ -54,7 +56,7 @@ class Keeper:
     def _follow(self, group: asyncio.TaskGroup, numbers: Collection[int]) -> None:
         for number in numbers:
             if number not in self._runs and not self._closed:
-                run = Run(self._cluster, self._launcher, number)
+                run = Run(self._cluster, self._launcher, self._lineages, number)
                 self._runs[number] = run, group.create_task(run.follow())
         for number, (_, task) in tuple(self._runs.items()):
             if task.done() and number not in numbers:

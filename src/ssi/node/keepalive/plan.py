@@ -6,6 +6,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator, Mapping
 
+from ssi.node.marks import number_lineage
 from ssi.node.state.init import Phase
 from ssi.node.state.inittab import BEFORE, WAITED
 from ssi.node.state.keepalive import Keepalive
@@ -53,14 +54,19 @@ def list_steps(state: State, now: float) -> tuple[Step, ...]:
     return tuple(steps)
 
 
-def find_moved(state: State, step: Step) -> int | None:
-    """Return the process that a dead node had started, if the process may have moved before."""
+def lineage_of(slot: Slot) -> int:
+    """Return the number of the lineage that all runs of `slot` share."""
+    return number_lineage("slot", slot.program, slot.number)
+
+
+def find_moved(state: State, step: Step) -> Slot | None:
+    """Return the slot that `step` takes from a dead node, if its process may have moved before."""
     slot = next(
         (one for one in state.keepalive.slots if one.number == step.fields.get("slot")), None
     )
     if slot is None or not state.keepalive.program_of(slot).floats:
         return None
-    return slot.pid or None
+    return slot if slot.pid else None
 
 
 def next_time(state: State, now: float) -> float | None:

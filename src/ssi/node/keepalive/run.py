@@ -9,26 +9,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
+import functools
 import logging
 import os
 import signal
 import time
+from collections.abc import Coroutine
 from pathlib import Path
+from typing import TypeVar
 
 from ssi.common.errors import SsiError
 from ssi.node.cluster import Cluster
 from ssi.node.keepalive.accounts import Account, find_account
-from ssi.node.keepalive.family import (
-    end_family,
-    find_daemon,
-    make_limits,
-    mark_process,
-    signal_program,
-    wait_process,
-)
-from ssi.node.keepalive.plan import is_time
+from ssi.node.keepalive.daemons import find_daemon, signal_program, wait_process
+from ssi.node.keepalive.plan import is_time, lineage_of
 from ssi.node.launcher import Launcher
 from ssi.node.launcher import Program as Start
+from ssi.node.lineages import Choice, Lineages
+from ssi.node.marks import Mark, make_limits, mark_process
 from ssi.node.processes import start_of
 from ssi.node.state.program import Program
 from ssi.node.state.slots import ENDS, UNKNOWN, Slot, SlotState
@@ -36,6 +35,8 @@ from ssi.node.state.view import NodeState
 from ssi.node.waiting import by_own_thread
 
 logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 PREFIX = "keep."
 """The prefix of keepalive's job keys."""
@@ -71,9 +72,13 @@ def _prepare(program: Program, root: Path) -> tuple[Account, list[int]]:
 class Run:
     """Follows one run, which the replicated state has given to this node."""
 
-    def __init__(self, cluster: Cluster, launcher: Launcher, number: int) -> None:
+    def __init__(
+        self, cluster: Cluster, launcher: Launcher, lineages: Lineages, number: int
+    ) -> None:
         self._cluster = cluster
         self._launcher = launcher
+        self._lineages = lineages
+        self._choice = Choice(0)
         self._number = number
         self._key = f"{PREFIX}{number}"
         self._pid = self._begun = 0
@@ -101,14 +106,43 @@ class Run:
             self._launcher.forget(self._key)
             return
         program = state.keepalive.program_of(slot)
+        self._choice = Choice(lineage_of(slot), program.floats)
         status = await self._begin(slot, program)
         if status is None:
             status = await self._watch(program)
         await self._cluster.wait_known()
-        if self._slot:
-            await end_family(self._number, self._pid, within_s=program.term_wait_s)
+        if self._slot and not await self._hand_over(status):
+            await self._end_lineage(program)
             await self._say_ended(program, status)
         self._launcher.forget(self._key)
+
+    @property
+    def _mark(self) -> Mark:
+        return Mark(self._choice.lineage, self._cluster.node, self._choice.floats)
+
+    @property
+    def _local_choice(self) -> Choice:
+        return dataclasses.replace(self._choice, leader=self._pid)
+
+    async def _end_lineage(self, program: Program) -> None:
+        """End the slot's remaining processes on all nodes."""
+        here = {self._cluster.node: self._local_choice}
+        choices = {**self._lineages.everywhere(self._choice), **here}
+        end = functools.partial(self._lineages.end, what=program.path, within_s=program.term_wait_s)
+        await self._unless_closed(end(choices))
+        if self.closed:
+            await end(here)
+
+    async def _unless_closed(self, work: Coroutine[None, None, T]) -> T | None:
+        """Return the result of `work`; a node that leaves waits for no other node's answer."""
+        working = asyncio.create_task(work)
+        closing = asyncio.create_task(self._cluster.changes.wait_for(lambda: self.closed))
+        try:
+            await asyncio.wait({working, closing}, return_when=asyncio.FIRST_COMPLETED)
+            return working.result() if working.done() else None
+        finally:
+            working.cancel()
+            closing.cancel()
 
     # -- the program's start -----------------------------------------------------------------------
 
@@ -119,11 +153,13 @@ class Run:
             return None
         if slot.pid:
             with contextlib.suppress(OSError):
-                mark_process(slot.pid, self._number, floats=program.floats)
+                mark_process(slot.pid, self._mark)
             return None if self._note(slot.pid, SlotState.OK) else UNKNOWN
         if job := self._launcher.job_of(self._key):
             self._note(job[0], SlotState.OK)
             return None
+        # Processes of a former run may have outlived that run's node.
+        await self._end_lineage(program)
         try:
             return await self._start(program)
         except (OSError, SsiError) as error:
@@ -148,7 +184,7 @@ class Run:
             start = Start(
                 [program.path, *program.args], environment,
                 uid=account.uid, gid=account.gid, groups=account.groups,
-                limits=make_limits(self._launcher.pid, self._number, floats=program.floats),
+                limits=make_limits(self._launcher.pid, self._mark),
             )  # fmt: skip
             pid = await self._launcher.start(self._key, start, standard)
         finally:
@@ -209,7 +245,7 @@ class Run:
             goes_on = status == 0 or self._state is SlotState.DAEMONIZE
             if not goes_on or self._wanted_end or time.monotonic() > until:
                 return status
-            heir = await find_daemon(self._number, self._pid)
+            heir = await find_daemon(self._local_choice)
             if heir is None:
                 return status
             self._note(heir, SlotState.DAEMONIZE)
@@ -233,6 +269,21 @@ class Run:
         # The process is not the launcher's child, or the launcher was killed.
         await wait_process(self._pid, self._begun)
         return UNKNOWN
+
+    async def _hand_over(self, status: int) -> bool:
+        """Give the slot to the node to which the process has moved; False if the process has ended.
+
+        Only at its home does a process leave a ghost behind, which this run goes on following.
+        """
+        if not self._choice.floats or status != UNKNOWN or self._wanted_end:
+            return False
+        node = await self._unless_closed(self._lineages.locate(self._choice, self._pid))
+        if node is None:
+            return False
+        boot = self._cluster.state.view.boot_of(node)
+        self._cluster.propose("keepalive", "moved", run=self._number, node=node, boot=boot)
+        await self._cluster.changes.wait_for(self._is_over)
+        return True
 
     async def _say_ended(self, program: Program, status: int) -> None:
         logger.info("%s has ended with status %d", program.path, status)

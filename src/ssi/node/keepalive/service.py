@@ -7,18 +7,19 @@ import asyncio
 
 from ssi.node.cluster import Cluster
 from ssi.node.health import keep_running
-from ssi.node.keepalive.decider import Decider, FindProcess
+from ssi.node.keepalive.decider import Decider
 from ssi.node.keepalive.keeper import Keeper
 from ssi.node.keepalive.record import Record
 from ssi.node.launcher import Launcher
+from ssi.node.lineages import Lineages
 
 
 class KeepaliveService:
     """The keeper, the decider and the record; a node that leaves closes `keeper`."""
 
-    def __init__(self, cluster: Cluster, launcher: Launcher, find: FindProcess) -> None:
-        self.keeper = Keeper(cluster, launcher)
-        self._decider = Decider(cluster, find)
+    def __init__(self, cluster: Cluster, launcher: Launcher, lineages: Lineages) -> None:
+        self.keeper = Keeper(cluster, launcher, lineages)
+        self._decider = Decider(cluster, lineages)
         self._record = Record(cluster)
 
     async def run(self) -> None:

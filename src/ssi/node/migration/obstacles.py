@@ -27,12 +27,11 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.wire import Message
-from ssi.node import features
+from ssi.node import features, marks
 from ssi.node.connections.connections import Connections
 from ssi.node.devfs.inodes import FOLDER
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
-from ssi.node.keepalive import family
 from ssi.node.migration import links, locks, semaphores, sharing, sockets, threads, unfit
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.holding import find_stop
@@ -48,8 +47,6 @@ from ssi.node.processes import is_ending, read_stat, read_status
 from ssi.node.root import SYSROOT, USERLAND
 from ssi.node.smallfiles import read_bytes, read_record
 from ssi.node.waiting import by_own_thread
-
-KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
 
 STILL_S = 5
 """An inspection that has used no CPU time for so long waits for the root."""
@@ -144,8 +141,8 @@ class Obstacles(Inquiry):
         pinned = []
         if to_leave and (command := BY_ONNODE if body and body.pinned else find_pin(pid)):
             pinned.append(f"the process is pinned ({command})")
-        if to_leave and family.is_pinned(pid):
-            pinned.append(KEPT_ALIVE)
+        if to_leave and (obstacle := marks.find_obstacle(pid)):
+            pinned.append(obstacle)
         if to_leave and body is None and pid >= RANGE and (lost := find_lost(pid)):
             pinned.append(f"the process has dropped {lost}, and so could not come home")
         if not tracer and (found := await threads.find_obstacles(pid)):

@@ -7,11 +7,11 @@ import errno
 
 from ssi.common import wire
 from ssi.common.wire import Message
+from ssi.node import marks
 from ssi.node.ics.ics import Call, Ics
-from ssi.node.keepalive import family
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.departures import Departures
-from ssi.node.migration.obstacles import KEPT_ALIVE, check_right, raise_refusal
+from ssi.node.migration.obstacles import check_right, raise_refusal
 from ssi.node.process import pins
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.caller import MAX_PID, Caller
@@ -53,8 +53,8 @@ class Pinning:
         pins.pin_process(pid, "migrate --pin")
 
     def _unpin(self, pid: int) -> None:
-        if family.is_pinned(pid):
-            raise CannotMove(KEPT_ALIVE, number=errno.EBUSY)
+        if obstacle := marks.find_obstacle(pid):
+            raise CannotMove(obstacle, number=errno.EBUSY)
         pins.unpin_process(pid)
         if body := self._bodies.find(pid):
             body.pinned = False

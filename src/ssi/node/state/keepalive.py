@@ -159,6 +159,16 @@ def _place(now: Keepalive, message: Message, view: View) -> Keepalive:
     return dataclasses.replace(now.put(placed), runs=now.runs + 1)
 
 
+def _follow(now: Keepalive, message: Message, _: View) -> Keepalive:
+    """Give a slot to the node to which its process has moved; a new run follows the process."""
+    slot = _find_held(now, message)
+    if slot is None:
+        return now
+    node, boot = wire.get_int(message, "node", 1, LIMIT), wire.get_text(message, "boot")
+    moved = dataclasses.replace(slot, run=now.runs + 1, node=node, boot=boot, begun=0)
+    return dataclasses.replace(now.put(moved), runs=now.runs + 1)
+
+
 def _start(now: Keepalive, message: Message, _: View) -> Keepalive:
     """Record the process of a run."""
     slot = _find_held(now, message)
@@ -169,7 +179,7 @@ def _start(now: Keepalive, message: Message, _: View) -> Keepalive:
         slot, state=slot.state if slot.state in ENDS else state,
         pid=wire.get_int(message, "pid", 1, LIMIT),
         begun=wire.get_int(message, "begun", 0, LIMIT),
-        started=slot.started if slot.begun else wire.get_number(message, "time"),
+        started=slot.started if slot.pid and slot.started else wire.get_number(message, "time"),
     ))  # fmt: skip
 
 
@@ -269,5 +279,5 @@ def _judge(slot: Slot, program: Program, status: int, time: float) -> Slot:
 _OPERATIONS: dict[str, Callable[[Keepalive, Message, View], Keepalive]] = {
     "load": _load, "register": _register, "grow": _grow, "place": _place, "started": _start,
     "ended": _end, "drop": _drop, "clear": _clear, "mode": _set_mode, "limit": _limit,
-    "saved": _note_saved,
+    "saved": _note_saved, "moved": _follow,
 }  # fmt: skip

@@ -53,7 +53,7 @@ class Timeline:
 
     def follow_keepalive(self, before: Keepalive, now: Keepalive, view: View) -> Timeline:
         """Return the timeline with the program that keepalive has given to another node."""
-        nodes = {slot.number: slot.node for slot in before.slots}
+        nodes = {slot.number: slot.node for slot in before.slots if not slot.is_held(view)}
         slot = now.find_run(now.runs) if now.runs > before.runs else None
         if not slot or (former := nodes.get(slot.number, 0)) in {0, slot.node}:
             return self
