@@ -173,6 +173,113 @@ def test_the_next_node_takes_services_over(trio: Cluster) -> None:
                "cron has run root's job", within_s=90)  # fmt: skip
 
 
+SHOW = """\
+#!/bin/sh
+{ echo "args=$*"; echo "user=$(/bin/id -un)"; echo "umask=$(umask)"; /bin/env; } >"/tmp/$1.new"
+/bin/mv "/tmp/$1.new" "/tmp/$1.said"
+exec /bin/sleep 1000002
+"""
+
+VARIABLES = """\
+AS_USER=
+AS_GROUP=root
+RANDOM=a[$(touch /tmp/as-root)]
+PATH=/opt/venv/bin
+NAME=mine
+WORDS=-x /et*
+LONG="-a \\
+-b"
+SPACED = yes
+TRAIL=word \r
+ESCAPED="say \\"hi\\""
+"""
+
+# As version 0.1.0 generated the script, without the line that lets init generate it anew.
+OLD_SCRIPT = """\
+#!/bin/bash
+NAME=old
+KIND=simple
+PIDFILE=/run/rc.old.pid
+FOLDER=/
+AS_USER=nobody
+STOP_SIGNAL=TERM
+environment() {
+    export 'PORT=80 80'
+    read_environment /srv/variables
+}
+before() {
+    make_folder 755 /etc/old
+    /bin/sh -c 'echo $PORT >/tmp/old.before'
+}
+run() {
+    as_user /srv/show old "--port=${PORT}" $NAME $WORDS
+}
+. /usr/lib/ssi/unit-functions
+"""
+
+
+@pytest.fixture
+def shows(trio: Cluster) -> Cluster:
+    """The cluster with a program that tells what it got, and with an environment file."""
+    trio.run(1, "sh", "-c", "cat >/srv/show; chmod 755 /srv/show", given=SHOW.encode())
+    write = "cat >/srv/variables; chown nobody /srv/variables"
+    trio.run(1, "sh", "-c", write, given=VARIABLES.encode())
+    return trio
+
+
+def read_shown(cluster: Cluster, name: str) -> dict[str, str]:
+    path = f"/tmp/{name}.said"
+    wait_until(lambda: cluster.try_run(1, "test", "-e", path).status == 0, f"{name} runs")
+    lines = cluster.run(1, "cat", path).split("\n")
+    return {key: value for key, _, value in (line.partition("=") for line in lines)}
+
+
+def test_a_dynamic_user_is_not_root(shows: Cluster) -> None:
+    add_unit(shows, "dyn", "DynamicUser=yes", "UMask=0077", "StateDirectory=dyn",
+             "ConfigurationDirectory=dyn", "ExecStart=/srv/show dyn")  # fmt: skip
+    shown = read_shown(shows, "dyn")
+    assert (shown["user"], shown["umask"]) == ("dyn", "0077")
+    assert shown["STATE_DIRECTORY"] == "/var/lib/dyn"
+    assert shows.run(1, "stat", "-c%U", "/var/lib/dyn", "/etc/dyn").split() == ["dyn", "root"]
+
+
+def test_a_units_variables_reach_only_its_commands(shows: Cluster) -> None:
+    write = "cat >/etc/init.d/old; chmod 755 /etc/init.d/old; service old start"
+    shows.run(1, "sh", "-c", write, given=OLD_SCRIPT.encode())
+    wanted = {
+        "user": "nobody", "args": "old --port=80 80 mine -x /et*", "PATH": "/opt/venv/bin",
+        "AS_USER": "", "HOME": "/nonexistent", "PORT": "80 80", "LONG": "-a -b", "SPACED": "yes",
+        "TRAIL": "word", "ESCAPED": 'say "hi"',
+    }  # fmt: skip
+    shown = read_shown(shows, "old")
+    assert {key: shown.get(key) for key in wanted} == wanted
+    assert shows.run(1, "cat", "/tmp/old.before") == "80 80\n"
+    assert shows.run(1, "stat", "-c%U", "/etc/old") == "root\n"
+    shows.run(1, "test", "!", "-e", "/tmp/as-root")
+    assert shows.run(2, "service", "old", "status") == "old is running\n"
+    shows.run(2, "service", "old", "stop")
+    assert shows.try_run(2, "service", "old", "status").status == 3
+
+
+FORKS = """\
+#!/bin/sh
+(trap 'echo TERM >/tmp/forks.said; exit' TERM; touch /run/forks/ready; sleep 1000003 & wait) &
+echo $! >/run/forks/pid
+"""
+
+
+@pytest.mark.slow
+def test_a_users_forking_daemon_is_stopped_in_order(trio: Cluster) -> None:
+    trio.run(1, "sh", "-c", "cat >/srv/forks; chmod 755 /srv/forks", given=FORKS.encode())
+    add_unit(trio, "forks", "Type=forking", "User=nobody", "RuntimeDirectory=forks",
+             "PIDFile=/run/forks/pid", "ExecStart=/srv/forks")  # fmt: skip
+    ready = ("test", "-e", "/run/forks/ready")
+    wait_until(lambda: trio.try_run(init_node(trio), *ready).status == 0, "the daemon runs")
+    trio.run(1, "service", "forks", "stop")
+    assert trio.run(1, "cat", "/tmp/forks.said") == "TERM\n"
+    assert trio.try_run(1, "pgrep", "-xf", "sleep 1000003").out == ""
+
+
 def test_access_control_lists(trio: Cluster) -> None:
     trio.run(
         1, "sh", "-c", "echo text >/srv/file; chmod 600 /srv/file; setfacl -m u:mail:r /srv/file"

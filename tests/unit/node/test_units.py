@@ -11,7 +11,7 @@ import pytest
 from ssi.host.paths import IMAGE
 from ssi.node.init.installed import find_services
 from ssi.node.init.scripts import FUNCTIONS, update_scripts
-from ssi.node.init.units import parse_unit, render_script
+from ssi.node.init.units import MARK, parse_unit, render_script
 from ssi.node.state.services import Service
 
 UNIT = """\
@@ -29,6 +29,7 @@ ExecStartPre=-/bin/try
 ExecStart=/bin/old
 ExecStart=
 ExecStart=/bin/server --port=${PORT} $OPTIONS \\
+# --commented-out \\
     --cost=$$5 'it''s'
 ExecReload=/bin/kill -HUP $MAINPID
 """
@@ -40,9 +41,10 @@ def test_a_unit_becomes_a_script() -> None:
         "# Should-Start:      postgresql", "KIND=simple", "AS_USER=www-data",
         "    export 'PORT=80 80'", "    export PLAIN=x",
         "    read_environment -/etc/default/server", "    make_folder 755 /run/server",
-        "    [ ! -e /etc/server/off ] || exit 0", "    /bin/prepare '/run/a b'",
-        "    as_user /bin/try || true", "    as_user /bin/kill -HUP $MAINPID",
-        '    as_user /bin/server "--port=${PORT}" $OPTIONS "--cost=\\$5" its',
+        "    [ ! -e /etc/server/off ] || exit 0", "    /bin/prepare '/run/a b' || return",
+        "    as_user /bin/try || true", "    as_user /bin/kill -HUP $MAINPID || return",
+        '    as_user /bin/server "--port=${PORT}" $OPTIONS "--cost=\\$5" its || return',
+        "    export RUNTIME_DIRECTORY=/run/server",
     ):  # fmt: skip
         assert line in script.split("\n"), line
     assert "/bin/old" not in script
@@ -76,6 +78,35 @@ def test_an_enabled_unit_is_a_service_until_it_is_disabled(root: Path) -> None:
     assert (root / "etc/init.d/server").exists(), "it has to end the service yet"
     update_scripts(root)
     assert not (root / "etc/init.d/server").exists()
+
+
+def test_a_unit_of_the_default_target_is_a_service(root: Path) -> None:
+    top = root / "etc/systemd/system"
+    (top / "multi-user.target.wants").rename(top / "default.target.wants")
+    update_scripts(root)
+    assert find_services(root) == (Service("server", "2345"),)
+
+
+def test_a_drop_in_in_etc_hides_the_packages(root: Path) -> None:
+    for top, text in ("etc", "User=mine"), ("usr/lib", "User=theirs\nUMask=0777"):
+        (root / top / "systemd/system/server.service.d").mkdir()
+        (root / top / "systemd/system/server.service.d/a.conf").write_text(f"[Service]\n{text}\n")
+    update_scripts(root)
+    script = (root / "etc/init.d/server").read_text()
+    assert ("AS_USER=mine" in script, "UMASK" in script) == (True, False)
+
+
+def test_an_older_script_of_a_dynamic_user_is_renewed_or_reported(root: Path, caplog) -> None:
+    (root / "etc/systemd/system/server.service").write_text(
+        "[Service]\nDynamicUser=yes\nExecStart=/bin/id\n"
+    )
+    script, older = root / "etc/init.d/server", f"run() {{ as_user /bin/id; }}\n. /{FUNCTIONS}\n"
+    script.write_text(f"{MARK}\n{older}")
+    update_scripts(root)
+    assert "AS_USER=server\n" in script.read_text()
+    script.write_text(older)
+    update_scripts(root)
+    assert "/etc/init.d/server runs as root" in caplog.text
 
 
 def test_a_masked_unit_is_no_service(root: Path) -> None:

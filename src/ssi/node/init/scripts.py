@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 from ssi.common.textfile import read_text
-from ssi.node.init.units import MARK, parse_unit, render_script
+from ssi.node.init.units import MARK, is_dynamic, parse_unit, render_script
 from ssi.node.state.inittab import is_service
 
 LEVELS = "2345"
@@ -21,7 +21,7 @@ FUNCTIONS = "usr/lib/ssi/unit-functions"
 logger = logging.getLogger(__name__)
 
 UNITS = ("etc/systemd/system", "usr/lib/systemd/system")
-WANTED = "etc/systemd/system/multi-user.target.wants"
+WANTED = tuple(f"etc/systemd/system/{name}.target.wants" for name in ("multi-user", "default"))
 """Links that `deb-systemd-helper enable` and `systemctl enable` make."""
 
 
@@ -31,22 +31,42 @@ def read_unit(root: Path, name: str) -> str:
     if own.is_symlink() and os.fspath(own.readlink()) == os.devnull:
         return ""
     found = [path for top in UNITS if (path := root / top / f"{name}.service").is_file()]
-    added = [path for top in UNITS for path in (root / top).glob(f"{name}.service.d/*.conf")]
-    parts = [*found[:1], *sorted(added, key=lambda path: path.name)]
+    # A drop-in in /etc hides a package's drop-in of the same name.
+    added = {
+        path.name: path
+        for top in reversed(UNITS) for path in (root / top).glob(f"{name}.service.d/*.conf")
+    }  # fmt: skip
+    parts = [*found[:1], *(added[key] for key in sorted(added))]
     return "\n".join(map(read_text, parts)) if found else ""
 
 
 def _find_enabled(root: Path) -> dict[str, str]:
     """Return the units that are enabled, by name."""
     enabled = {}
-    for name in sorted(link.stem for link in (root / WANTED).glob("*.service")):
+    for name in sorted(link.stem for top in WANTED for link in (root / top).glob("*.service")):
         if is_service(name) and "@" not in name and (text := read_unit(root, name)):
             enabled[name] = text
     return enabled
 
 
+def list_known(root: Path) -> set[str]:
+    """Return the names of all scripts and units, enabled or not."""
+    units = {path.stem for top in UNITS for path in (root / top).glob("*.service")}
+    return units | {path.name for path in root.glob("etc/init.d/*")}
+
+
 def _is_ours(script: Path) -> bool:
     return MARK in read_text(script)
+
+
+def _check_edited(script: Path, unit: str) -> None:
+    """Warn of a generated script that a person has taken over, and that runs as root by mistake."""
+    text = read_text(script)
+    if f"/{FUNCTIONS}" in text and "AS_USER=" not in text and is_dynamic(parse_unit(unit)):
+        logger.warning(
+            "/etc/init.d/%s runs as root, but its unit has DynamicUser=: add a line AS_USER=NAME, "
+            "or remove the script", script.name,
+        )  # fmt: skip
 
 
 def _render(name: str, unit: str) -> str:
@@ -69,6 +89,7 @@ def update_scripts(root: Path) -> None:
     for name, unit in enabled.items():
         script = scripts / name
         if script.exists() and not _is_ours(script):
+            _check_edited(script, unit)
             continue
         if text := _render(name, unit):
             if not script.exists() or read_text(script) != text:

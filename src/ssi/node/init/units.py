@@ -8,6 +8,7 @@ scripts is in usr/lib/ssi/unit-functions of the root.
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shlex
 from collections.abc import Mapping, Sequence
@@ -48,11 +49,12 @@ def parse_unit(text: str) -> Unit:
     """Return a unit's settings, drop-ins included."""
     values: dict[str, list[str]] = {}
     section = ""
-    joined = re.sub(r"\\\n\s*", " ", text)
+    # A comment may stand between continued lines, and is not continued itself.
+    joined = re.sub(r"\\\n\s*", " ", re.sub(r"(?m)^[ \t]*[#;].*\n?", "", text))
     for line in map(str.strip, joined.split("\n")):
         if line.startswith("["):
             section = line.strip("[]")
-        elif "=" in line and line[0] not in "#;":
+        elif "=" in line:
             key, _, value = line.partition("=")
             kept = values.setdefault(f"{section}.{key.strip()}", [])
             if value.strip():
@@ -80,6 +82,16 @@ class _Writer:
     def commands(self, key: str) -> list[str]:
         """Return the lines of a shell for the commands of `key`."""
         return [_render_command(value) for value in self.all(key)]
+
+    @property
+    def is_dynamic(self) -> bool:
+        """Whether the service is to get an account of its own."""
+        return self.one("DynamicUser", "no").lower() not in {"0", "no", "n", "false", "f", "off"}
+
+
+def is_dynamic(unit: Unit) -> bool:
+    """Tell whether a unit asks for an account of its own."""
+    return _Writer("", unit).is_dynamic
 
 
 def name_daemon(unit: Unit) -> str:
@@ -112,7 +124,7 @@ def _render_command(value: str) -> str:
     if "@" in flags:
         del words[1:2]  # the argv[0] that the program is to see
     run = "" if {"+", "!"} & set(flags) else "as_user "
-    return run + " ".join(map(_render_word, words)) + (" || true" if "-" in flags else "")
+    return run + " ".join(map(_render_word, words)) + (" || true" if "-" in flags else " || return")
 
 
 def _render_function(name: str, lines: Sequence[str]) -> str:
@@ -136,19 +148,23 @@ def render_script(name: str, unit: Unit) -> str:
         "NAME": name, "KIND": kind if kind in {"forking", "oneshot"} else "simple",
         "PIDFILE": (kind == "forking" and writer.one("PIDFile")) or f"/run/rc.{name}.pid",
         "FOLDER": writer.one("WorkingDirectory", "/"),
-        "AS_USER": writer.one("User"), "AS_GROUP": writer.one("Group"),
+        "AS_USER": writer.one("User", _name_user(name) if writer.is_dynamic else ""),
+        "AS_GROUP": writer.one("Group"), "DYNAMIC": "yes" if writer.is_dynamic else "",
+        "UMASK": writer.one("UMask"),
         "CAPABILITIES": " ".join(writer.all("AmbientCapabilities")).lower(),
         "FILES": writer.one("LimitNOFILE").partition(":")[0],
         "STOP_SIGNAL": writer.one("KillSignal", "TERM").removeprefix("SIG"),
     }  # fmt: skip
     prepare = [_render_condition(value) for value in writer.all("ConditionPathExists", "Unit")]
+    environment = []
     for key, top in FOLDERS.items():
-        mode = writer.one(f"{key}Mode", "755")
-        prepare += [
-            f"make_folder {mode} {shlex.quote(f'{top}/{word}')}"
-            for value in writer.all(key) for word in value.split()
-        ]  # fmt: skip
-    environment = [
+        mode = shlex.quote(writer.one(f"{key}Mode", "755"))
+        paths = [f"{top}/{word}" for value in writer.all(key) for word in value.split()]
+        prepare += [f"make_folder {mode} {shlex.quote(path)}" for path in paths]
+        if paths:
+            variable = f"{key.removesuffix('Directory').upper()}_DIRECTORY={':'.join(paths)}"
+            environment.append(f"export {shlex.quote(variable)}")
+    environment += [
         f"export {shlex.quote(word)}"
         for value in writer.all("Environment") for word in shlex.split(value)
     ]  # fmt: skip
@@ -168,6 +184,13 @@ def render_script(name: str, unit: Unit) -> str:
         _render_function("end", writer.commands("ExecStop")),
         ". /usr/lib/ssi/unit-functions\n",
     ))  # fmt: skip
+
+
+def _name_user(service: str) -> str:
+    """Return the name of the account for a unit with DynamicUser= and without User=."""
+    if re.fullmatch(r"[a-z][a-z0-9_-]{0,30}", service) and service != "root":
+        return service
+    return f"_du{hashlib.sha256(service.encode()).hexdigest()[:16]}"
 
 
 def _render_condition(value: str) -> str:
