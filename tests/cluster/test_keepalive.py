@@ -334,6 +334,13 @@ def test_what_is_registered_outlives_the_cluster(ssi: Ssi, trio: Cluster) -> Non
     wait_running(trio, "one")
 
 
+def test_a_value_that_names_nothing_is_said_with_its_line(trio: Cluster) -> None:
+    path = configure(trio, "one", user="nobdy")
+    result = trio.try_run(1, "spawndaemon", "-r", path)
+    assert (result.status, slots(trio)) == (1, [])
+    assert f"{path}: line 4: there is no user 'nobdy'" in result.err
+
+
 @pytest.mark.parametrize(
     ("words", "said"),
     [

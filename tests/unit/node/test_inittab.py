@@ -53,6 +53,25 @@ def test_tells_which_line_is_none_and_why(line: str, why: str) -> None:
     assert why in fault
 
 
+@pytest.mark.parametrize(
+    ("line", "why"),
+    [
+        ("x:3:service@all:ngixn", "no service 'ngixn' is installed: 'nginx' is"),
+        ("x:3:service@all:Nginx", "no service 'Nginx' is installed: 'nginx' is"),
+        ("x:3:service:nginx.service", "no service 'nginx.service' is installed: 'nginx' is"),
+        ("x:3:service:nginx redis # later", "no service 'redis' is installed"),
+        ("x:3:service@2:cron", "the entry 'a' names 'cron' already"),
+        ("x:3:once@:true", "no nodes follow the @"),
+        ("x:2:initdefault:", "the entry 'id' sets the default runlevel already"),
+    ],
+)
+def test_a_doubtful_line_stays_and_is_named(line: str, why: str) -> None:
+    table = parse_inittab(f"id:3:initdefault:\na:3:service:cron\n{line}\n", {"cron", "nginx"})
+    assert [entry.id for entry in table.entries] == ["id", "a", "x"]
+    (fault,) = table.faults
+    assert fault.startswith(f"line 3: {why}")
+
+
 def test_of_two_lines_with_one_id_the_first_counts() -> None:
     table = parse_inittab("a:3:once:true\na:3:once:false\n")
     assert [entry.command for entry in table.entries] == ["true"]
@@ -61,7 +80,7 @@ def test_of_two_lines_with_one_id_the_first_counts() -> None:
 
 def test_what_we_install_has_no_fault() -> None:
     text = (TOP / "image/rootfs/tree/etc/inittab.ssi").read_text()
-    table = parse_inittab(text)
+    table = parse_inittab(text, known=())
     assert table.faults == parse_inittab(CONSOLE).faults == ()
     assert parse_inittab(CONSOLE).entries[0] in table.entries
     assert table.default_level == "3"

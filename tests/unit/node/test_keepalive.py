@@ -456,6 +456,11 @@ def test_a_programs_file() -> None:
     assert (found.probation_s, found.log) == (300.0, "/var/log/keepalive/server.log")
 
 
+def test_an_argument_may_have_a_number_sign() -> None:
+    found = parse_config("""path = /bin/a\nargs = #channel '#' "a # b" c#\n""")
+    assert found.args == ("#channel", "#", "a # b", "c#")
+
+
 def test_a_groups_file() -> None:
     text = "name = web\nmember = nginx.cfg critical\nmember = 'my worker'\n"
     members = (Member("nginx.cfg", critical=True), Member("my worker", critical=False))
@@ -475,6 +480,9 @@ def test_a_groups_file() -> None:
         ("path = /bin/a\nerror_limit = 0", "no number"),
         ("path = /bin/a\nterm_signal = 99", "no signal"),
         ("path = /bin/a\nmember = b", "a group has a name and members"),
+        ("path = /bin/a\nargs = -a  # the port", "line 2: a comment cannot follow"),
+        ("path = /bin/a\nlog = /var/log/a # mine", "line 2: a comment cannot follow"),
+        ("path = /bin/a\nargs = -a \\\n  -b", "line 2: a line cannot be continued"),
         ("name = web", "the group has no member"),
         ("name = web\nmember = a important", "is no member"),
     ],

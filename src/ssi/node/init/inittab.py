@@ -11,6 +11,7 @@ from ssi.common.errors import SsiError
 from ssi.common.textfile import decode_text
 from ssi.node.cluster import Cluster
 from ssi.node.init.installed import propose_services
+from ssi.node.init.scripts import list_known
 from ssi.node.root import SYSROOT
 from ssi.node.state.inittab import CONSOLE, Inittab, parse_inittab
 
@@ -35,6 +36,7 @@ async def read_inittab(root: Path = SYSROOT) -> Inittab:
         # In a thread: while locks are recovered, the root lets its readers wait.
         async with asyncio.timeout(WITHIN_S):
             data = await asyncio.to_thread(_read, root / FILE)
+            known = await asyncio.to_thread(list_known, root)
     except FileNotFoundError:
         return parse_inittab(CONSOLE)
     except TimeoutError as error:
@@ -43,7 +45,7 @@ async def read_inittab(root: Path = SYSROOT) -> Inittab:
         raise SsiError(f"/{FILE}: {error.strerror}") from error
     if len(data) > LIMIT:
         raise SsiError(f"/{FILE} is larger than {LIMIT >> 10} KiB")
-    return parse_inittab(decode_text(data))
+    return parse_inittab(decode_text(data), known)
 
 
 def propose_inittab(cluster: Cluster, inittab: Inittab) -> None:

@@ -15,7 +15,7 @@ import signal
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ssi.common.errors import UsageError
+from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import split_lines
 from ssi.node.state.program import MAX_S, Program
 
@@ -93,8 +93,23 @@ _FIELDS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
 KEYS = tuple(_FIELDS)
 
 
-def parse_config(text: str) -> Program | Group:
-    """Return the program or group in a file; the program has no name yet. Raises UsageError."""
+def _check_plain(value: str) -> None:
+    """Refuse the forms that a shell would take for a continued line or for a comment."""
+    if (len(value) - len(value.rstrip("\\"))) % 2:
+        raise UsageError("a line cannot be continued with \\", hint="write it as one line")
+    unquoted = re.sub(r"""\\.|'[^']*'|"(\\.|[^"\\])*\"""", "_", value)
+    if re.search(r"(^|\s)#+(\s|$)", unquoted):
+        raise UsageError(
+            "a comment cannot follow a value",
+            hint="give the comment a line of its own; '#' in quotes is an argument",
+        )
+
+
+def parse_config(text: str, check: Callable[[str, str], None] = lambda *_: None) -> Program | Group:
+    """Return the program or group in a file; the program has no name yet. Raises UsageError.
+
+    `check` gets each key and its value, and raises SsiError if the value names nothing.
+    """
     values: dict[str, Any] = {}
     members = []
     for number, line in enumerate(split_lines(text), 1):
@@ -104,8 +119,10 @@ def parse_config(text: str) -> Program | Group:
         try:
             if not equals:
                 raise UsageError("the line does not have the form key = value")
+            _check_plain(value)
             if key == "member":
                 members.append(_parse_member(value))
+                check(key, members[-1].file)
                 continue
             field, parse = ("name", _parse_name) if key == "name" else _FIELDS.get(key, ("", str))
             if not field:
@@ -113,8 +130,9 @@ def parse_config(text: str) -> Program | Group:
             if field in values:
                 raise UsageError(f"{key} is there twice")
             values[field] = parse(value)
-        except UsageError as error:
-            raise UsageError(f"line {number}: {error}", hint=error.hint) from None
+            check(key, value)
+        except SsiError as error:
+            raise type(error)(f"line {number}: {error}", hint=error.hint) from None
     if members or "name" in values:
         return _make_group(values, tuple(members))
     return _make_program(values)

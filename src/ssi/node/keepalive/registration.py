@@ -6,6 +6,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import dataclasses
+import functools
 import os
 import posixpath
 import re
@@ -41,7 +42,7 @@ async def read_programs(
         root = Path(f"/proc/{request.pid}/root")
         programs = _read_file(root, posixpath.join(request.cwd, file), options)
         for program in programs:
-            _check_program(root, program)
+            _check_size(program)
         return tuple(dataclasses.replace(program, **changes) for program in programs)
 
     try:
@@ -51,13 +52,30 @@ async def read_programs(
         raise SsiError(f"{file}: the root does not answer") from error
 
 
+def _check_value(root: Path, file: str, key: str, value: str) -> None:
+    """Raise SsiError if a value in `file` names nothing."""
+    path = root / posixpath.join(posixpath.dirname(file), value).lstrip("/")
+    match key:
+        case "path" if path.is_dir() or not os.access(path, os.X_OK):
+            raise SsiError(f"{value}: there is no such program")
+        case "member" if not path.exists():
+            raise SsiError(f"{value}: No such file or directory")
+        case "log" if path.is_dir():
+            raise SsiError(f"{value} is a directory")
+        case "user":
+            find_account(value, root=root)
+        case "group":
+            find_account("0", value, root)
+
+
 def _read_config(root: Path, path: str) -> Program | Group:
     try:
-        return parse_config(decode_text(read_bytes(root / path.lstrip("/"))))
+        text = decode_text(read_bytes(root / path.lstrip("/")))
+        return parse_config(text, functools.partial(_check_value, root, path))
     except OSError as error:
         raise SsiError(f"{path}: {error.strerror}") from error
-    except UsageError as error:
-        raise UsageError(f"{path}: {error}", hint=error.hint) from None
+    except SsiError as error:
+        raise type(error)(f"{path}: {error}", hint=error.hint) from None
 
 
 def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Program, ...]:
@@ -78,11 +96,7 @@ def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Prog
     return tuple(programs)
 
 
-def _check_program(root: Path, program: Program) -> None:
-    """Raise SsiError if the program can't run as described."""
-    if not os.access(root / program.path.lstrip("/"), os.X_OK):
-        raise SsiError(f"{program.path}: there is no such program")
-    find_account(program.user, program.as_group, root)
+def _check_size(program: Program) -> None:
     if sum(map(len, (program.path, program.log, *program.args))) > MAX_TEXT // 2:
         raise SsiError(
             f"{program.path}: path and arguments have over {MAX_TEXT // 2} characters",

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+from collections.abc import Collection, Iterable, Iterator
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
@@ -32,6 +33,9 @@ MAX_ENTRIES = 500
 
 CONSOLE = "con:S12345:respawn@all:/sbin/agetty --noclear -L ${CONSOLE#/dev/} 115200 xterm-256color"
 """The entry for a root without inittab.ssi: a login on each console."""
+
+SHIPPED = ("ssh", "dbus")
+"""The services that the file of a new root names, whether they are installed or not."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -73,7 +77,7 @@ class Entry:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Inittab:
-    """The whole file. `faults` are the invalid lines, with the reason."""
+    """The whole file. `faults` are the invalid and the doubtful lines, with the reason."""
 
     entries: tuple[Entry, ...]
     faults: tuple[str, ...] = ()
@@ -137,8 +141,33 @@ def _parse_line(line: str) -> Entry:
     return Entry(name, levels.upper(), action, where, command.strip().removeprefix("+"))
 
 
-def parse_inittab(text: str) -> Inittab:
-    """Return the entries in `text`. Invalid lines are left out and reported as faults."""
+def _describe_unknown(name: str, known: Collection[str]) -> str:
+    meant = name.lower().removesuffix(".service")
+    like = sorted(one for one in known if sorted(one.lower()) == sorted(meant))
+    return f"no service {name!r} is installed" + (f": {like[0]!r} is" if like else "")
+
+
+def _find_doubts(
+    line: str, entry: Entry, before: Iterable[Entry], known: Collection[str] | None
+) -> Iterator[str]:
+    """Yield the parts of a valid line that have no effect."""
+    if line.split(":")[2].endswith("@"):
+        yield "no nodes follow the @: the entry runs on the init node"
+    same = [other for other in before if other.action == entry.action]
+    if entry.action == "initdefault" and same:
+        yield f"the entry {same[0].id!r} sets the default runlevel already"
+    for name in list_services(entry.command) if entry.action == "service" else ():
+        if first := next((one for one in same if name in list_services(one.command)), None):
+            yield f"the entry {first.id!r} names {name!r} already, and only the first entry counts"
+        elif known is not None and name not in {"*", *SHIPPED, *known}:
+            yield _describe_unknown(name, known)
+
+
+def parse_inittab(text: str, known: Collection[str] | None = None) -> Inittab:
+    """Return the entries in `text`; `known` has the names of the installed services.
+
+    An invalid line is left out. A doubtful line stays: its service may be installed later.
+    """
     entries: dict[str, Entry] = {}
     faults = []
     for number, line in enumerate(split_lines(text), 1):
@@ -153,5 +182,7 @@ def parse_inittab(text: str) -> Inittab:
         except UsageError as error:
             faults.append(f"line {number}: {error}")
         else:
+            doubts = _find_doubts(line, entry, entries.values(), known)
+            faults += [f"line {number}: {doubt}" for doubt in doubts]
             entries[entry.id] = entry
     return Inittab(tuple(entries.values()), tuple(faults))
