@@ -31,7 +31,8 @@ def running(cluster: Cluster, *names: str) -> dict[str, list[int]]:
     """Return on which nodes daemons of these names run."""
     found: dict[str, list[int]] = {name: [] for name in names}
     for node in sorted(cluster.nodes()):
-        words = cluster.run(node, "sh", "-c", "SSI_PROC=local ps -eo comm=").split()
+        living = "SSI_PROC=local ps -eo state=,comm= | grep -v ^Z"
+        words = cluster.run(node, "sh", "-c", living).split()
         for name in set(words) & set(names):
             found[name].append(node)
     return found
@@ -106,7 +107,9 @@ def test_a_line_of_inittab_moves_a_service(trio: Cluster) -> None:
 
 
 def pids(cluster: Cluster, name: str) -> list[str]:
-    return cluster.try_run(min(cluster.nodes()), "pgrep", "-x", name).out.split()
+    """Return the processes of that name, without zombies: init reaps only once a second."""
+    lines = cluster.try_run(1, "ps", "-C", name, "-o", "state=,pid=").out.splitlines()
+    return [line.split()[1] for line in lines if not line.startswith("Z")]
 
 
 def test_a_services_process_is_not_moved(trio: Cluster) -> None:

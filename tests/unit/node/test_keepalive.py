@@ -458,6 +458,7 @@ def test_a_programs_file() -> None:
 
 def test_an_argument_may_have_a_number_sign() -> None:
     found = parse_config("""path = /bin/a\nargs = #channel '#' "a # b" c#\n""")
+    assert isinstance(found, Program)
     assert found.args == ("#channel", "#", "a # b", "c#")
 
 

@@ -96,7 +96,9 @@ def test_a_drop_in_in_etc_hides_the_packages(root: Path) -> None:
     assert ("AS_USER=mine" in script, "UMASK" in script) == (True, False)
 
 
-def test_an_older_script_of_a_dynamic_user_is_renewed_or_reported(root: Path, caplog) -> None:
+def test_an_older_script_of_a_dynamic_user_is_renewed_or_reported(
+    root: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     (root / "etc/systemd/system/server.service").write_text(
         "[Service]\nDynamicUser=yes\nExecStart=/bin/id\n"
     )
