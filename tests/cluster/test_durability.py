@@ -54,6 +54,34 @@ def test_a_process_that_uses_the_directory_moves(duo: Cluster) -> None:
     assert duo.run(1, "python3", "-c", MOVER) == "/dev/shm True True\n"
 
 
+SAVED = """\
+cd /dev/shm; truncate -s 4096 page
+setsid -f python3 -c '
+import mmap, os, signal
+with open("page", "r+b") as file, mmap.mmap(file.fileno(), 0) as page:
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+    with open("pid", "w") as note:
+        print(os.getpid(), file=note)
+    signal.sigwait([signal.SIGUSR1])
+    page[:2] = b"42"' </dev/null >/dev/null 2>&1
+until [ -s pid ]; do sleep 0.1; done
+checkpoint -k "$(cat pid)" /root/saved
+while [ -e "/proc/$(cat pid)" ]; do sleep 0.1; done
+"""
+
+
+def test_a_process_that_uses_the_directory_is_saved(duo: Cluster) -> None:
+    duo.run(1, "sh", "-ec", SAVED)
+    pid = duo.run(1, "cat", "/dev/shm/pid").strip()
+    with duo.start(2, "restart", "/root/saved") as restart:
+        wait_until(
+            lambda: restart.poll() or duo.try_run(1, "where_pid", pid).out == "2\n", "it is back"
+        )
+        assert not restart.poll()
+        duo.run(1, "kill", "-USR1", pid)
+    wait_until(lambda: duo.run(1, "head", "-c2", "/dev/shm/page") == "42", "it has written")
+
+
 @pytest.mark.parametrize("sync", ["sync", pytest.param("sync -f /root", marks=pytest.mark.slow)])
 def test_sync_covers_the_writes_of_another_node(duo: Cluster, sync: str) -> None:
     with crash_after(duo, 2):

@@ -24,7 +24,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, Natural
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.links import DELETED, find_link
-from ssi.node.process.descriptors import flags_of, list_open
+from ssi.node.process.descriptors import SHARED_MEMORY, flags_of, list_open
 from ssi.node.root import SYSROOT
 
 _AT_FDCWD, _AT_SYMLINK_FOLLOW = -100, 0x400
@@ -192,6 +192,16 @@ def _read_mappings(pid: int) -> Iterator[Mapping_]:
             yield int(found[1], 16), int(found[2], 16), file
 
 
+def _locate(path: str) -> str:
+    """Return ssid's path of a file of the userland: /dev/shm is mounted only in the userland."""
+    if f"{path}/".startswith(SHARED_MEMORY):
+        # A former life's directory stays only for the first moments after a start.
+        for directory in SYSROOT.glob("cluster/shm.*"):
+            if os.path.lexists(there := directory / path[len(SHARED_MEMORY) :]):
+                return os.fspath(there)
+    return f"{SYSROOT}{path}"
+
+
 def find_sizes(belongings: Belongings) -> dict[str, int]:
     """Return how long each file is that may have become longer since; raises CannotMove.
 
@@ -199,7 +209,7 @@ def find_sizes(belongings: Belongings) -> dict[str, int]:
     """
     sizes: dict[str, int] = {}
     for file in belongings.list_named():
-        there = f"{SYSROOT}{file.path}"
+        there = _locate(file.path)
         with contextlib.suppress(OSError):
             status = Path(there).lstat()
             if identify(there, follow=False) != file.identity:
