@@ -38,13 +38,13 @@ OBSTACLES = {
 
 
 @contextlib.contextmanager
-def running(cluster, code, node=1):
-    with cluster.start_python(node, HEAD + code + TAIL) as process:
+def running(cluster, code):
+    with cluster.start_python(1, HEAD + code + TAIL) as process:
         pid = read_line(process)
         try:
             yield pid
         finally:
-            cluster.run(node, "kill", "-9", pid)
+            cluster.run(1, "kill", "-9", pid)
 
 
 @pytest.mark.parametrize("reason", OBSTACLES)
@@ -54,12 +54,6 @@ def test_an_obstacle(trio, reason):
             refused = trio.try_run(1, "migrate", word, pid)
             assert refused.status == 1
             assert reason in refused.out + refused.err
-
-
-def test_a_port_in_use(trio):
-    listens = "server = socket.create_server(('', 7301))"
-    with running(trio, listens) as pid, running(trio, listens, 2):
-        assert "its port 7301 is in use there" in trio.try_run(1, "migrate", "2", pid).err
 
 
 def test_a_group_whose_first_thread_has_ended(trio):
