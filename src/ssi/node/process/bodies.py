@@ -605,8 +605,15 @@ class Bodies:
         """Return the handle of a ghost's descriptor."""
         return body.serial << FD_BITS | fd
 
-    def above(self, pid: int) -> Body | None:
+    async def find_above(self, pid: int) -> Body | None:
         """Return the body that process `pid` of the same session is, or descends from."""
+        # A command runs before its parent has told ssid of the start.
+        starting = set(self.starting.values())
+        while (body := self._above(pid)) is None and starting:
+            _, starting = await asyncio.wait(starting, return_when=asyncio.FIRST_COMPLETED)
+        return body
+
+    def _above(self, pid: int) -> Body | None:
         bodies = {body.pid: body for body in self.all}
         session = session_of(pid)
         while pid and session_of(pid) == session:

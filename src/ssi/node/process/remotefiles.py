@@ -76,6 +76,19 @@ def find_opened(thread: int) -> str | None:
         return ""
 
 
+async def _wait_opened(thread: int) -> str:
+    """Return the path that a thread is opening: /proc shows the call only of a sleeping thread."""
+    path: str | None = None
+
+    def sleeps() -> bool:
+        nonlocal path
+        path = find_opened(thread)
+        return path is not None
+
+    await wait_until(sleeps, within_s=WITHIN_S)
+    return path or ""
+
+
 class RemoteFiles:
     """The owner of the remote device's handles."""
 
@@ -198,9 +211,7 @@ class RemoteFiles:
 
         The name means the thread's terminal, or one of its descriptors, as /dev/stdout does.
         """
-        # The thread may not sleep yet, and /proc shows the system call only of a sleeping thread.
-        await wait_until(lambda: find_opened(thread) is not None, within_s=WITHIN_S)
-        path = find_opened(thread) or ""
+        path = await _wait_opened(thread)
         if path == TERMINAL:
             return await self._open_terminal(thread)
         match = DESCRIPTOR.fullmatch(path)
@@ -212,7 +223,7 @@ class RemoteFiles:
         return handle
 
     async def _open_terminal(self, thread: int) -> int | None:
-        body = self._bodies.above(read_caller(thread).pid)
+        body = await self._bodies.find_above(read_caller(thread).pid)
         if body is None or not body.tty:
             return None
         result = await self._order(self._bodies.handle_of(body, 0), Order.TERMINAL)
