@@ -88,6 +88,7 @@ class Bodies:
         self._tasks = Tasks()
         self.ready = asyncio.Event()
         """Set once ssid has taken over the previous ssid's bodies."""
+        stand_ins.on_change = self._hear_job
         cluster.on_change.append(self._look_for_losses)
         ics.serve("body-list", self._answer_list)
         ics.serve("body-signal", self._answer_signal)
@@ -173,7 +174,10 @@ class Bodies:
         body = self._obtain(key, home, tty, pinned=pinned)
         body.phase = Phase.ARRIVES
         body.pid, body.job, body.devices = one.pid, job, one.devices
-        if one.above:
+        if self._stand_ins.parent_of(one.above, one.devices).job_of(job) is None:
+            # The stand-in is an orphan.
+            self._tasks.spawn(self._watch(body))
+        elif one.above:
             body.parent = one.above.pid
             one.above.users.discard(one)
             one.above.users.add(body)
@@ -184,7 +188,6 @@ class Bodies:
         """Reinstate a stand-in whose process has not arrived; raises OSError, SsiError."""
         children = {body.job: body.pid for body in self.all if body.parent == one.pid}
         await self._stand_ins.take_back(one, children)
-        self._hear_launcher(one.client)
 
     def leave_behind(self, body: Body) -> None:
         """Record that the body has left, and that a remnant stays as its children's parent."""
@@ -223,8 +226,6 @@ class Bodies:
             if body.parent and (above := self._stand_ins.find(body.parent)):
                 above.users.add(body)
         self._stand_ins.end_unused()
-        for client in self._stand_ins.clients:
-            self._hear_launcher(client)
         for body in list(self._by_id.values()):
             self._resume(body)
 
@@ -274,13 +275,10 @@ class Bodies:
         above = self._stand_ins.find(body.parent) if body.parent else None
         return self._stand_ins.parent_of(above, body.devices)
 
-    def _hear_launcher(self, client: Launcher) -> None:
-        def hear(key: str, status: int) -> None:
-            for body in list(self._by_id.values()):
-                if body.job == key:
-                    self._take_status(body, status)
-
-        client.on_change = hear
+    def _hear_job(self, key: str, status: int) -> None:
+        for body in list(self._by_id.values()):
+            if body.job == key:
+                self._take_status(body, status)
 
     def _add(self, body: Body) -> None:
         self._by_id[body.id] = self._by_serial[body.serial] = body
@@ -347,14 +345,10 @@ class Bodies:
         `body.devices` must be set. Raises OSError or SsiError if the body cannot be born at all.
         """
         above = await self._stand_ins.use(body, parents, session, group, body.devices)
-        self._hear_launcher(self._stand_ins.parent_of(None, body.devices))
         if above:
             body.parent = above.pid
             # The next ssid finds the body by its parent.
             self.save(body)
-            self._hear_launcher(above.client)
-            if above.above:
-                self._hear_launcher(above.above.client)
         return above
 
     async def run_program(

@@ -17,7 +17,7 @@ import logging
 import os
 import signal
 import socket
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -76,6 +76,8 @@ class StandIns:
         """The parents of bodies that have no other stand-in, by the node whose /dev they have."""
         self.devices_shown = asyncio.Event()
         """Set once /devfs exists, from which the visitors' stand-ins take /dev."""
+        self.on_change: Callable[[str, int], None] = lambda _key, _status: None
+        """Called when a child of any stand-in stops, continues or ends (Launcher.on_change)."""
         self._lock = asyncio.Lock()
         """Each wait under this lock has a timeout: every process that comes needs a stand-in."""
         self._tasks = Tasks()
@@ -102,10 +104,10 @@ class StandIns:
         """The PIDs of all stand-ins."""
         return {*self._all, *self.visitors}
 
-    @property
-    def clients(self) -> list[Launcher]:
-        """The clients of all stand-ins."""
-        return [*self._visitors.values(), *(one.client for one in self._all.values())]
+    def _make_client(self, path: Path) -> Launcher:
+        client = Launcher(self._node, path)
+        client.on_change = self.on_change
+        return client
 
     def parent_of(self, above: StandIn | None, devices: int) -> Launcher:
         """Return the client of `above`, or of the visitors' stand-in if `above` is None."""
@@ -134,7 +136,7 @@ class StandIns:
         self._folder.mkdir(mode=0o700, exist_ok=True)
         await self._launcher.wait_connected()
         for path in sorted(self._folder.iterdir()):
-            client = Launcher(self._node, path)
+            client = self._make_client(path)
             try:
                 async with asyncio.timeout(START_S):
                     await client.connect()
@@ -250,7 +252,7 @@ class StandIns:
         """Start a stand-in, and return its client; raises OSError, SsiError."""
         path, key = self._folder / name, PREFIX + name
         path.unlink(missing_ok=True)
-        client = Launcher(self._node, path)
+        client = self._make_client(path)
         try:
             async with asyncio.timeout(START_S):
                 with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
@@ -344,9 +346,7 @@ class StandIns:
 
     async def _give_place(self, pid: int, group: int, session: int) -> tuple[StandIn, str] | None:
         one = self._all[pid]
-        for below in [user for user in one.users if isinstance(user, StandIn)]:
-            if not below.users:
-                await self._end(below)
+        await self._end_unused_below(one)
         if any(isinstance(user, StandIn) for user in one.users):
             return None
         if one.above and group != pid:
@@ -357,6 +357,12 @@ class StandIns:
             one.ending = None
         (self._folder / str(pid)).unlink(missing_ok=True)
         return one, f"{PREFIX}{pid}"
+
+    async def _end_unused_below(self, one: StandIn) -> None:
+        for below in [user for user in one.users if isinstance(user, StandIn)]:
+            await self._end_unused_below(below)
+            if not below.users:
+                await self._end(below)
 
     def open_again(self, one: StandIn) -> int:
         """Return a new socket for a stand-in whose process cannot be restored."""
@@ -370,7 +376,7 @@ class StandIns:
         await self._in_turn(self._take_back(one, children))
 
     async def _take_back(self, one: StandIn, children: Mapping[str, int]) -> None:
-        one.client = Launcher(self._node, self._folder / str(one.pid))
+        one.client = self._make_client(self._folder / str(one.pid))
         async with asyncio.timeout(START_S):
             await one.client.connect()
         # The kernel may still report ssid as the socket's listener.
