@@ -256,11 +256,13 @@ class Sought:
     nonblock: bool
     own: SocketName
     """The name of the caller's own socket."""
+    interrupted: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
+    """Set when the caller has received a signal."""
 
 
 FindSocket = Callable[[Sought], Awaitable[int]]
-"""Returns the number of a local socket that stands for the sought socket; raises OSError. ssid
-cancels the search if the caller is interrupted. image/kernel/patches/unix-elsewhere.patch"""
+"""Returns the number of a local socket that stands for the sought socket; raises OSError.
+image/kernel/patches/unix-elsewhere.patch"""
 
 
 def get_descriptor(process: int, fd: int) -> int:
@@ -306,7 +308,7 @@ class Device:
         self._is_run_elsewhere: IsRunElsewhere | None = None
         self._about: dict[int, int] = {}
         """The porter's flags for each request."""
-        self._finding: dict[int, asyncio.Future[int]] = {}
+        self._finding: dict[int, Sought] = {}
         self._fd = -1
         self._opening: dict[int, int] = {}
         """The handle for which each thread of ssid is opening the device."""
@@ -438,8 +440,8 @@ class Device:
         return self._serve(operation, unique, thread, body)
 
     def _interrupt(self, unique: int) -> None:
-        if finding := self._finding.get(unique):
-            finding.cancel()
+        if sought := self._finding.get(unique):
+            sought.interrupted.set()
         if wanted := self._under_way.get(unique):
             cancelling = self._find_canceller(wanted.handle).cancel(wanted)
             task = asyncio.get_running_loop().create_task(cancelling)
@@ -585,15 +587,11 @@ class Device:
         sought = Sought(
             unique & ~RESENT, thread, inode, file, kind, bool(flags & os.O_NONBLOCK), own
         )
-        self._finding[unique] = finding = asyncio.ensure_future(self._find_socket(sought))
+        self._finding[unique] = sought
         try:
-            await asyncio.wait([finding])
+            return 0, _OPENED.pack(await self._find_socket(sought), 0, 0)
         finally:
-            finding.cancel()
             del self._finding[unique]
-        if finding.cancelled():
-            return -errno.EINTR, b""
-        return 0, _OPENED.pack(finding.result(), 0, 0)
 
     def _remember_polled(self, handle: int, kernel_handle: int) -> None:
         if kernel_handle not in (polled := self._polled.setdefault(handle, set())):

@@ -9,16 +9,18 @@ The porters of both nodes carry the bytes from then on.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import errno
 import logging
 import os
 import secrets
 import socket
+from collections.abc import Awaitable
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.wire import Message
-from ssi.node.asking import AGAIN_S, Asking
+from ssi.node.asking import AGAIN_S, FOREVER_S, Asking
 from ssi.node.cluster import Cluster
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
@@ -28,10 +30,12 @@ from ssi.node.pids import any_pid
 from ssi.node.porter.porter import Porter
 from ssi.node.process.caller import MAX_GROUPS, MAX_PID, MAX_UID, read_caller
 from ssi.node.process.device import Device, Sought
+from ssi.node.processes import is_ending
 from ssi.node.socketnames import MAX_INODE, SocketName
 from ssi.node.state.objects import Home
 from ssi.node.unix.bound import LISTENS, find_bound
 from ssi.node.unix.links import Links, Role, Wish
+from ssi.node.waiting import wait_until
 
 logger = logging.getLogger(__name__)
 
@@ -68,7 +72,19 @@ class UnixSockets:
     # -- for clients of this node ----------------------------------------------------------------
 
     async def _find(self, sought: Sought) -> int:
-        """Return the number of the local proxy for a foreign socket; raises OSError."""
+        """Return the number of the local proxy for a foreign socket; raises OSError.
+
+        As on one machine, a signal interrupts only the wait for room in the server's backlog.
+        """
+        try:
+            at_once = dataclasses.replace(sought, nonblock=True)
+            return await _interrupt(self._seek(at_once), _wait_killed(sought))
+        except OSError as error:
+            if error.errno != errno.EAGAIN or sought.nonblock:
+                raise
+        return await _interrupt(self._seek(sought), sought.interrupted.wait())
+
+    async def _seek(self, sought: Sought) -> int:
         caller = read_caller(sought.thread)
         client = Peer(caller.pid, caller.uids[1], caller.gids[1], caller.groups)
         known = self._sending.get((sought.file, client, sought.own))
@@ -188,6 +204,25 @@ class Refused(OSError):
 
     def __init__(self, number: int) -> None:
         super().__init__(number, os.strerror(number))
+
+
+async def _wait_killed(sought: Sought) -> None:
+    await sought.interrupted.wait()
+    # The kernel reports only a caller's first signal.
+    await wait_until(lambda: is_ending(sought.thread), within_s=FOREVER_S, step_s=AGAIN_S)
+
+
+async def _interrupt(seeking: Awaitable[int], signal: Awaitable[object]) -> int:
+    """Return the result of `seeking`; raises InterruptedError if `signal` comes first."""
+    result, interruption = asyncio.ensure_future(seeking), asyncio.ensure_future(signal)
+    interruption.add_done_callback(lambda _: result.cancel())
+    try:
+        await asyncio.wait([result])
+    finally:
+        interruption.cancel()
+    if result.cancelled():
+        raise InterruptedError(errno.EINTR, os.strerror(errno.EINTR))
+    return result.result()
 
 
 def _judge(inode: int, kind: int) -> int:
