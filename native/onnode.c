@@ -30,6 +30,8 @@
 #include "local.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
+/* In the place of the command, for a ghost whose body exists already. */
+#define NO_COMMAND "its-command"
 /* The kernel's own /proc: the cluster's /proc would ask ssid. */
 #define OWN_STATUS "/run/ssi/proc/self/status"
 
@@ -315,6 +317,15 @@ static int connect_daemon(void)
 	return 0;
 }
 
+/* Connects, however long that takes: the body lives, so there is a daemon to come. */
+static int await_daemon(void)
+{
+	while (connect_daemon())
+		if (errno != ETIMEDOUT)
+			return -1;
+	return 0;
+}
+
 static void be_it(char **words)
 {
 	give_back_signals();
@@ -509,6 +520,7 @@ int main(int argc, char **argv)
 	char *cwd = getcwd(NULL, 0);
 	const char *slash = strrchr(argv[0], '/');
 	const uint64_t all = ~(uint64_t)0;
+	bool has_body;
 	int low;
 
 	(void)umask(mask);
@@ -527,7 +539,9 @@ int main(int argc, char **argv)
 	request = local_request(argv, environ, cwd ? cwd : "", mask, &request_size);
 	if (request)
 		request = realloc(request, request_size + sizeof(first_report));
-	if (!request || connect_daemon()) {
+	/* A placeholder that gave up would tell its parent of an end that the child has not had. */
+	has_body = kept || (argc == 3 && !strcmp(argv[2], NO_COMMAND));
+	if (!request || (has_body ? await_daemon() : connect_daemon())) {
 		if (places)
 			be_it(argv + PLACED - 1);
 		return explain(errno);
@@ -536,9 +550,7 @@ int main(int argc, char **argv)
 		if (step(argv, argc))
 			continue;
 		close(daemon_fd);
-		/* The body lives, so there is a daemon to come. */
-		while (connect_daemon())
-			if (errno != ETIMEDOUT)
-				return explain(errno);
+		if (await_daemon())
+			return explain(errno);
 	}
 }

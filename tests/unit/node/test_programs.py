@@ -84,6 +84,7 @@ class Programs:
         files = compiled.compile_products(top, flags)
         self.command = files[compiled.COMMAND]
         self.library = files["usr/lib/libssi.so.1"]
+        self.ghost = files[compiled.ONNODE]
         for name in ("tell", "onall", "cluster", "clusternode_num", "clusternode_shutdown"):
             (top / name).symlink_to(self.command)
 
@@ -285,6 +286,17 @@ def test_a_daemon_that_is_not_there_yet_is_waited_for(programs: Programs, folder
     assert done.returncode == 69
     assert time.monotonic() - before > PATIENCE_MS / 1000
     assert b"does not answer" in done.stderr
+
+
+def test_a_placeholder_waits_for_its_daemon_however_long(programs: Programs, folder: Path) -> None:
+    folder.mkdir()
+    with subprocess.Popen(["onnode", "2", "its-command"], executable=programs.ghost) as placeholder:
+        try:
+            assert programs.run("tell").returncode == 69
+            with pytest.raises(subprocess.TimeoutExpired):
+                placeholder.wait(PATIENCE_MS / 1000)
+        finally:
+            placeholder.kill()
 
 
 @pytest.mark.parametrize(
