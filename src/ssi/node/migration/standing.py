@@ -21,6 +21,7 @@ from ssi.node.migration import criu, rewrite
 from ssi.node.migration.arrival import Arrival, Stage, Stood
 from ssi.node.migration.barrier import Answer, Question, Verdict, make_criu, make_ghost
 from ssi.node.migration.holding import holding
+from ssi.node.migration.images import Fields, Image
 from ssi.node.migration.locks import Locks
 from ssi.node.migration.obstacles import find_lost
 from ssi.node.migration.pagers import Pagers
@@ -38,6 +39,9 @@ logger = logging.getLogger(__name__)
 
 CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
 BACK_S = 3.0
+
+_TASK, _STATE, _STOPPED = 3, 1, 3
+"""Two fields of CRIU's images/core.proto, and the state of a stopped process."""
 
 
 class Standing:
@@ -77,6 +81,8 @@ class Standing:
                     arrival.body = self._bodies.expect_in_place(
                         wishes.ghost, wishes.home, wishes.tty, ghost.pid, pinned=wishes.pinned
                     )
+                if was_stopped and not _arrives_stopped(arrival):
+                    self._ghosts.resume([ghost.pid])
                 await self._ghosts.send_home(ghost, arrival.move)
                 faults.hit("arrival-called", ghost.pid)
                 await arrival.wait_ready(stander.ended.wait(), self._locks)
@@ -171,6 +177,12 @@ class Standing:
         except (OSError, SsiError) as error:
             logger.warning("process %d has lost its children here: %s", stand_in.pid, error)
             stander.kill()
+
+
+def _arrives_stopped(arrival: Arrival) -> bool:
+    """Tell whether CRIU has found the process stopped, and so will leave the process stopped."""
+    (core,) = Image(arrival.folder / f"core-{arrival.pid}.img").entries
+    return Fields(core.text(_TASK)).number(_STATE) == _STOPPED
 
 
 async def _await_failure(arrival: Arrival, stander: Watched) -> None:

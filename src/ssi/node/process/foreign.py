@@ -300,7 +300,7 @@ class Foreign:
         members = list_group(sending.pid)
         real = [pid for pid in members if not self._places.only_holds_pid(pid)]
         if sending.number == signal.SIGCONT:
-            self._places.ghosts.wake(pid for pid in members if session_of(pid) == session)
+            self._places.ghosts.resume(pid for pid in members if session_of(pid) == session)
         answers = [self._once(call, lambda: _send_to(real, sending, session))]
         visited = {self._places.node, *wire.get_ints(call.body, "visited", 1, MAX_NODE)}
         nodes = self._places.nodes_of_group(sending.pid, members) - visited

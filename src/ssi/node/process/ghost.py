@@ -28,6 +28,8 @@ MAX_NUMBER = 2**63
 _QUEUEINFO = 129  # x86-64
 _INFO = struct.Struct("=iii4xIIi")
 INFO_SIZE = 128
+_QUIETLY = 0x551
+"""The si_errno of a SIGCONT that the parent does not hear of (continue-quietly.patch)."""
 LOOK_S = 0.2
 
 
@@ -152,10 +154,20 @@ def has_set_off(pid: int) -> bool:
 
 
 def wake(pid: int) -> None:
-    """Continue a ghost that has stopped with its body; the ghost does not forward this signal."""
-    info = _INFO.pack(signal.SIGCONT, 0, -1, os.getpid(), 0, OWN_SIGNAL).ljust(INFO_SIZE, b"\0")
+    """Let a stopped ghost read its orders. For its parent the ghost stays stopped, as the body."""
+    _send_continue(pid, _QUIETLY)
+
+
+def resume(pid: int) -> None:
+    """Continue a stopped ghost, because the body continues."""
+    _send_continue(pid, 0)
+
+
+def _send_continue(pid: int, manner: int) -> None:
+    """Send a SIGCONT that the ghost does not forward."""
+    info = _INFO.pack(signal.SIGCONT, manner, -1, os.getpid(), 0, OWN_SIGNAL)
     with contextlib.suppress(ProcessLookupError):
-        syscall(_QUEUEINFO, pid, signal.SIGCONT, info)
+        syscall(_QUEUEINFO, pid, signal.SIGCONT, info.ljust(INFO_SIZE, b"\0"))
 
 
 async def wake_until_settled(ghost: Ghost) -> None:

@@ -42,6 +42,7 @@ from ssi.node.process.ghost import (
     has_set_off,
     is_process,
     is_stopped,
+    resume,
     wake,
     wake_until_settled,
 )
@@ -198,8 +199,8 @@ class Ghosts:
             if one.kind == Kind.PLACEHOLDER and one.parent == parent
         ]  # fmt: skip
 
-    def wake(self, pids: Iterable[int]) -> None:
-        """Wake the ghosts among `pids` before their bodies go on.
+    def resume(self, pids: Iterable[int]) -> None:
+        """Continue the ghosts among `pids` before their bodies go on.
 
         The kernel drops the stop signals that a process has not taken when SIGCONT comes. A later
         SIGCONT would drop the ^Z that a person types as soon as the body goes on.
@@ -207,7 +208,7 @@ class Ghosts:
         for ghost in [self._by_pid[pid] for pid in pids if pid in self._by_pid]:
             if is_stopped(ghost.pid):
                 ghost.stops = False
-                wake(ghost.pid)
+                resume(ghost.pid)
 
     async def send_home(self, ghost: Ghost, move: str) -> None:
         """Order the ghost to become its body, which `move` brings; raises OSError, SsiError."""
@@ -554,7 +555,7 @@ class Ghosts:
                 await wait_until(lambda: is_stopped(ghost.pid), within_s=STOPS_S)
             ghost.stops = False
             if is_stopped(ghost.pid):
-                wake(ghost.pid)
+                resume(ghost.pid)
             return
         if os.WIFSTOPPED(status):
             # A process that was stopped when its body moved stops here before it comes to us as a
@@ -573,7 +574,10 @@ class Ghosts:
         if not os.WIFSTOPPED(status):
             ghost.over = not others
             # The ghost may be stopped, if the body was killed while stopped.
-            wake(ghost.pid)
+            wake(pid := ghost.pid)
+            if ghost.stops:
+                # The ghost may not have obeyed the order to stop yet.
+                self._tasks.spawn(wait_until(lambda: has_set_off(pid), within_s=BACK_S))
 
     async def _answer_moved(self, call: Call) -> Message:
         """The body is about to go on elsewhere, unless the ghost has been killed meanwhile."""
