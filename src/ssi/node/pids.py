@@ -15,10 +15,10 @@ import asyncio
 import contextlib
 import logging
 import secrets
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from ssi.node.smallfiles import read_text
+from ssi.node.smallfiles import read_text, write_bytes
 
 logger = logging.getLogger(__name__)
 
@@ -28,6 +28,7 @@ RANGE = 1 << BITS
 LAST = Path("/proc/sys/kernel/ns_last_pid")
 HIGHEST = Path("/proc/sys/kernel/pid_max")
 FIRST = Path("/proc/sys/kernel/pid_first")
+RESERVED = Path("/proc/sys/kernel/pid_reserved")
 NODE = Path("/proc/sys/kernel/node")
 """The number that /proc/PID/where shows (proc-where.patch)."""
 
@@ -58,6 +59,12 @@ def claim_range(node: int) -> None:
         LAST.write_text(f"{first_pid(node) + secrets.randbelow(RANGE - 2 * SPARE)}\n")
     if FIRST.exists():  # set last: pid_first must be below pid_max, or no process could fork
         FIRST.write_text(f"{first_pid(node)}\n")
+
+
+def reserve(pids: Collection[int]) -> None:
+    """Have this kernel skip these PIDs of its range, and no others."""
+    if RESERVED.exists():
+        write_bytes(RESERVED, ",".join(str(pid % RANGE) for pid in pids).encode() + b"\n")
 
 
 _wishes = 0

@@ -30,6 +30,7 @@ from ssi.node.process.device import Device
 from ssi.node.process.family import Family
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.ghosts import Ghosts
+from ssi.node.process.groups import Groups
 from ssi.node.process.listener import Listener
 from ssi.node.process.pidfds import Pidfds
 from ssi.node.process.places import Places
@@ -56,8 +57,9 @@ class ProcessSpace:
         self.device = device = Device(self.porter)
         self.ghosts = Ghosts(cluster, ics, self.porter, self.asking, launcher)
         self.bodies = Bodies(cluster, ics, self.asking, launcher, stand_ins, device)
-        Births(self.bodies, stand_ins, device, ics)
-        self.places = Places(cluster.node, self.ghosts, self.bodies, stand_ins)
+        Births(self.asking, self.bodies, stand_ins, device, ics)
+        self._groups = Groups(self.asking, ics, self.bodies, stand_ins)
+        self.places = Places(cluster.node, self.ghosts, self.bodies, stand_ins, self._groups)
         self.foreign = Foreign(cluster, self.asking, launcher, self.places, ics)
         self.listener = Listener(self.foreign.judge, self.porter)
         Attributes(self.foreign, ics)
@@ -110,6 +112,7 @@ class ProcessSpace:
             group.create_task(self.connections.leftovers.run())
             await self._find_former()
             self._known.set()
+            group.create_task(self._groups.run())
 
     async def _find_former(self) -> None:
         """Ask the other nodes which processes they have from an earlier boot of this node."""
@@ -119,3 +122,4 @@ class ProcessSpace:
             for node in view.alive - {self._cluster.node}:
                 if view.state_of(node) is not NodeState.COMINGUP:
                     group.create_task(self.ghosts.hold(node))
+                    group.create_task(self._groups.ask(node))

@@ -16,7 +16,7 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -86,6 +86,8 @@ class Bodies:
         self._heard: dict[str, None] = {}
         """The signals already delivered, so that ssid delivers no signal twice."""
         self._tasks = Tasks()
+        self.on_end: Callable[[], Awaitable[None]] | None = None
+        """Awaited after a body's end, before the ghost hears of that end."""
         self.ready = asyncio.Event()
         """Set once ssid has taken over the previous ssid's bodies."""
         stand_ins.on_change = self._hear_job
@@ -423,6 +425,8 @@ class Bodies:
             if final:
                 faults.hit("body-ended")
                 await self._wait_closed(body)
+                if self.on_end:
+                    await self.on_end()
             others = final and body.is_used
             words: Message = {"id": body.id, "status": status, "others": others}
             with contextlib.suppress(SsiError):

@@ -308,7 +308,8 @@ class Foreign:
         for node in nodes:
             with contextlib.suppress(NodeLost):
                 answers.append(await self._asking.ask(node, "signal-group", body))
-        if all(answer["error"] == errno.ESRCH for answer in answers) and len(real) < len(members):
+        has_ghost = any(map(self._places.is_ghost, members))
+        if has_ghost and all(answer["error"] == errno.ESRCH for answer in answers):
             return TAKEN  # a zombie
         return next(
             (answer for answer in answers if not answer["error"]),

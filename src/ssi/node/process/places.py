@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from ssi.node.pids import origin_of
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.ghosts import Ghosts
+from ssi.node.process.groups import Groups
 from ssi.node.process.jobcontrol import group_of
 from ssi.node.process.standins import StandIns
 
@@ -15,8 +16,11 @@ from ssi.node.process.standins import StandIns
 class Places:
     """This node's knowledge of where processes are."""
 
-    def __init__(self, node: int, ghosts: Ghosts, bodies: Bodies, stand_ins: StandIns) -> None:
+    def __init__(
+        self, node: int, ghosts: Ghosts, bodies: Bodies, stand_ins: StandIns, groups: Groups
+    ) -> None:
         self.node = node
+        self._groups = groups
         self.ghosts = ghosts
         self.bodies = bodies
         self.stand_ins = stand_ins
@@ -24,7 +28,7 @@ class Places:
         """Processes that are being restored here."""
         self.kept: set[int] = set()
         """Processes that only keep the memory of a process that has left."""
-        self.on_move: list[Callable[[int], Awaitable[None]]] = []
+        self.on_move: list[Callable[[int], Awaitable[None]]] = [lambda _: groups.report()]
         """Callbacks for a process that is about to arrive or leave."""
         self.on_arrival: list[Callable[[int, int], None]] = []
         """Callbacks that take the PID and the source node of each process that has moved here."""
@@ -71,6 +75,8 @@ class Places:
 
     def is_spread(self, group: int) -> bool:
         """Tell whether a group has, or may have, members on other nodes."""
+        if self._groups.nodes_of(group):
+            return True
         known = {*self.ghosts.pids, *self.stand_ins.pids, *(b.pid for b in self.bodies.all)}
         return group in known or any(group_of(pid) == group for pid in known)
 
@@ -82,4 +88,5 @@ class Places:
         brought no members to its node, and that node may be silent.
         """
         ghosts = (self.ghosts.find(pid) for pid in (group, *members))
-        return {ghost.node for ghost in ghosts if ghost and not ghost.starts}
+        nodes = {ghost.node for ghost in ghosts if ghost and not ghost.starts}
+        return nodes | self._groups.nodes_of(group)
