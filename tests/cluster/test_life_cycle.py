@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A parent hears what has happened to its child and nothing else, and a group stays whole."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.clusters import Cluster, kill_daemon, run_in_ramdisk, wait_until
+
+pytestmark = pytest.mark.reuses
+
+WITHIN_S = 60
+
+
+def python(cluster: Cluster, script: str, *args: str) -> list[str]:
+    """Return the words that a script prints on node 1."""
+    done = cluster.try_run(1, "python3", "-c", script, *args, within_s=WITHIN_S)
+    assert (done.status, done.err) == (0, "")
+    return done.out.split()
+
+
+# A descendant's visit leaves stand-ins of all its ancestors on node 3.
+VISITED = """
+import subprocess, sys
+visit = 'sh -c "migrate 3 \\\\$\\\\$"'
+script = f'down() {{ if [ $1 = 0 ]; then {visit}; else (down $(($1 - 1)); :); fi; }}'
+script += f'; down {sys.argv[1]}; migrate 3 $$; hostname; exit 7'
+print(subprocess.Popen(["sh", "-c", script], process_group=0).wait())
+"""
+
+
+@pytest.mark.parametrize("depth", [1, 4])
+def test_the_end_of_a_process_that_has_replaced_its_stand_in(trio: Cluster, depth: int) -> None:
+    assert python(trio, VISITED, str(depth)) == ["node3", "7"]
+
+
+# The stand-in of `middle` ends with its process, and leaves that of `orphan` behind.
+ORPHANED = """
+import os, subprocess, time
+def move():
+    subprocess.run(["migrate", "3", str(os.getpid())], check=True)
+def fork(work):
+    if (pid := os.fork()) == 0:
+        work()
+        os._exit(0)
+    return pid
+def wait_gone(pid):
+    while os.getppid() == pid:
+        time.sleep(0.1)
+def leave_child():
+    own = os.getpid()
+    fork(lambda: (move(), os.write(visited, b"x"), wait_gone(own)))
+def orphan(parent):
+    leave_child()
+    wait_gone(parent)
+    while subprocess.call(["onnode", "3", "test", "-e", f"/run/ssi/proc/{parent}"]) == 0:
+        time.sleep(0.1)
+    move()
+    print(os.uname().nodename, flush=True)
+    os.write(visited, b"%d" % os.getpid())
+def middle():
+    own = os.getpid()
+    leave_child()
+    os.read(visits, 1)
+    fork(lambda: orphan(own))
+    os.read(visits, 1)
+visits, visited = os.pipe()
+os.waitpid(fork(middle), 0)
+ghost = int(os.read(visits, 10))
+while os.path.exists(f"/run/ssi/proc/{ghost}"):
+    time.sleep(0.1)
+"""
+
+
+def test_the_end_of_an_orphan_that_has_replaced_its_stand_in(trio: Cluster) -> None:
+    assert python(trio, ORPHANED) == ["node3"]
+
+
+def leave_member(cluster: Cluster, script: str) -> str:
+    """Run `script` as a group's leader, which leaves a sleep on node 2; return the group."""
+    job = f'set -m; {script} & group=$!; wait $group; echo "$group"'
+    group = cluster.try_run(1, "bash", "-c", job, within_s=WITHIN_S).out.strip()
+    where = f"where_pid $(pgrep -g {group})"
+    wait_until(lambda: cluster.try_run(1, "sh", "-c", where).out == "2\n", "node2 has the member")
+    return group
+
+
+def kill_group(cluster: Cluster, node: int, group: str) -> None:
+    """Signal a group, and see its members end."""
+    cluster.run(node, "bash", "-c", f"kill -- -{group}")
+    wait_until(lambda: cluster.try_run(1, "pgrep", "-g", group).status, "the members have ended")
+    assert cluster.try_run(node, "bash", "-c", f"kill -0 -- -{group}").status == 1
+
+
+SLEEPS = "sleep 1000 <&- >&- 2>&- &"
+
+
+@pytest.mark.parametrize(
+    ("script", "node"),
+    [
+        (f"onnode 2 sh -c '{SLEEPS}'", 1),
+        (f"(onnode 2 sh -c '{SLEEPS}'; :)", 2),
+        (f"onnode 3 sh -c \"onnode 2 sh -c '{SLEEPS}'; :\"", 3),
+        (f"onnode 2 sh -c '({SLEEPS}); migrate 3 $$; :'", 1),
+    ],
+    ids=["of the leader", "of a child", "by a third node", "of a leader that moves on"],
+)
+def test_a_signal_reaches_a_group_whose_leader_has_ended(
+    trio: Cluster, script: str, node: int
+) -> None:
+    kill_group(trio, node, leave_member(trio, script))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lost", ["ssid", "node"])
+def test_a_group_is_found_after_its_home_was_away(trio: Cluster, lost: str) -> None:
+    group = leave_member(trio, f"onnode 2 sh -c '{SLEEPS}'")
+    if lost == "ssid":
+        kill_daemon(trio, 1)
+    else:
+        trio.crash(1)
+        trio.add(1)
+    kill_group(trio, 1, group)
+
+
+# The lease holds up the script's execution until the standard input ends.
+LEASES = """
+import fcntl, os, signal, sys
+with open("/mnt/opens", "w") as script:
+    script.write("#!/bin/sh\\necho opened >/dev/tty\\n")
+os.chmod("/mnt/opens", 0o755)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+fcntl.fcntl(os.open("/mnt/opens", os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print(flush=True)
+signal.sigwait([signal.SIGIO])
+print(flush=True)
+sys.stdin.read()
+"""
+AT_A_TERMINAL = "import pty; pty.spawn(['sh', '-c', 'echo $$; onnode 2 /mnt/opens; echo $?'])"
+
+
+def test_a_command_opens_its_terminal_before_ssid_knows_of_its_start(trio: Cluster) -> None:
+    trio.run(2, "mount", "-t", "tmpfs", "leases", "/mnt")
+    lease = trio.start(2, "python3", "-c", LEASES)
+    assert lease.stdout
+    lease.stdout.readline()
+    shell = trio.start(1, "python3", "-c", AT_A_TERMINAL)
+    assert shell.stdout
+    stand_in = int(shell.stdout.readline())
+    lease.stdout.readline()
+    assert run_in_ramdisk(trio, 2, f"kill -STOP {stand_in}").status == 0
+    lease.communicate()
+    assert run_in_ramdisk(trio, 2, f"sleep 1; kill -CONT {stand_in}").status == 0
+    said = shell.communicate()[0]
+    trio.run(2, "umount", "/mnt")
+    assert said == b"opened\r\n0\r\n"
+
+
+CONNECTS = """
+import signal, socket
+signal.signal(signal.SIGALRM, lambda *_: None)
+for _ in range(3):
+    with socket.socket(socket.AF_UNIX) as client:
+        signal.setitimer(signal.ITIMER_REAL, 0.002, 0.01)
+        client.connect("/tmp/timed.sock")
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        print(client.getpeername())
+"""
+LISTENS = """
+import os, socket, sys
+server = socket.create_server("/tmp/timed.sock", family=socket.AF_UNIX)
+print(flush=True)
+sys.stdin.read()
+os.unlink("/tmp/timed.sock")
+"""
+
+
+def test_a_signal_does_not_interrupt_a_connect_that_need_not_wait(trio: Cluster) -> None:
+    server = trio.start(2, "python3", "-c", LISTENS)
+    assert server.stdout
+    server.stdout.readline()
+    try:
+        assert python(trio, CONNECTS) == ["/tmp/timed.sock"] * 3
+    finally:
+        server.communicate()
