@@ -2,7 +2,7 @@
 """`ssi stop`: take a cluster down in order, or only some of its nodes.
 
 When only some nodes stop, their movable processes first move to other nodes. A node that has not
-left within the timeout is killed.
+left within the timeout is killed. The exit status is 1 if one of the named nodes was killed.
 """
 
 from __future__ import annotations
@@ -43,7 +43,8 @@ def run(args: argparse.Namespace) -> int:
     nodes = split_cluster(args.words)[1] if words else []
     for node in nodes:
         require_node(place, node)
-    if nodes and set(nodes) < list_nodes(place):
+    some = nodes and set(nodes) < list_nodes(place)
+    if some:
         what = f"Node {fold_nodes(nodes)} of cluster {place.id}"
         killed = _stop_nodes(place, nodes, args.timeout and float(args.timeout))
     else:
@@ -55,7 +56,7 @@ def run(args: argparse.Namespace) -> int:
         print_json({"id": place.id, "nodes": nodes, "killed": killed})
     else:
         print_line(f"{what} has been stopped")
-    return 0
+    return 1 if some and killed else 0
 
 
 def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | None) -> list[int]:
@@ -70,7 +71,7 @@ def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | N
             status = run_command(place, others[0], argv, Manner(input=False, within_s=within_s))
         except TimedOut as error:
             status = error.exit_status
-        if status == TimedOut.exit_status:
+        if status == TimedOut.exit_status or (status and node not in list_nodes(place)):
             killed.append(node)
         elif status:
             raise SsiError(f"node{node} has not been stopped", hint="`ssi rm` kills a node")

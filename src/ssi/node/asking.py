@@ -11,6 +11,7 @@ from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.wire import Message
 from ssi.node.cluster import Cluster
 from ssi.node.ics.ics import Ics
+from ssi.node.state.view import NodeState
 
 logger = logging.getLogger(__name__)
 
@@ -46,6 +47,12 @@ class Asking:
         """Tell whether `node` is not known to be dead."""
         state = self._cluster.known
         return state is None or node in state.view.alive
+
+    def check_stays(self) -> None:
+        """Raise SsiError if this node is leaving: a process that came now would end with it."""
+        view = self._cluster.state.view
+        if view.state_of(self.node) in {NodeState.SHUTDOWN, NodeState.GOINGDOWN}:
+            raise SsiError(f"node{self.node} is not up: the node is leaving the cluster")
 
     async def ask(
         self, node: int, name: str, body: Mapping[str, object], *, within_s: float = WITHIN_S

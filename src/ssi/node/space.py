@@ -97,6 +97,11 @@ class ProcessSpace:
         except TimeoutError:
             logger.warning("a node does not answer: processes of this node may run there unknown")
 
+    @property
+    def has_newcomers(self) -> bool:
+        """Whether a process is arriving here, or a command of another node is starting."""
+        return bool(self._arrivals.moves or self.bodies.starting)
+
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.porter.run())

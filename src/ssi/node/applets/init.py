@@ -25,6 +25,8 @@ from ssi.node.state.view import NodeState, View
 
 WITHIN_S = 10.0
 LEAVE_S = 120.0
+LEFT = "the node has left"
+"""The cause of an orderly end (cluster.py)."""
 MAX_TEXT = 1000
 MAX_MINUTES = 60 * 24 * 365
 
@@ -45,6 +47,12 @@ def parse_time(text: str, now: dt.datetime) -> float:
                 then += dt.timedelta(days=1)
             return then.timestamp()
     raise UsageError(f"{text!r} is no time", hint="now, +MINUTES or HH:MM")
+
+
+def _has_left(view: View, node: int) -> bool:
+    """Tell whether the last boot of `node` has ended in order."""
+    ends = [one for one in view.transitions if (one.node, one.now) == (node, NodeState.KCLEANUP)]
+    return not ends or ends[-1].cause == LEFT
 
 
 class InitApplets:
@@ -112,6 +120,11 @@ class InitApplets:
                 f"node{node} is {self._view.state_of(node)} after {LEAVE_S:.0f} s",
                 hint="the node's log gives the reason for the delay",
             ) from error
+        if not _has_left(self._view, node):
+            raise SsiError(
+                f"node{node} has died or was killed before it had left",
+                hint="the node's log gives the reason",
+            )
         return 0
 
     @property

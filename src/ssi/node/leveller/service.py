@@ -36,7 +36,7 @@ from ssi.node.process.jobcontrol import parent_of
 from ssi.node.processes import read_stat
 from ssi.node.space import ProcessSpace
 from ssi.node.tasks import Tasks
-from ssi.node.waiting import by_own_thread
+from ssi.node.waiting import by_own_thread, wait_until
 
 logger = logging.getLogger(__name__)
 
@@ -285,6 +285,7 @@ class Leveller:
             return
         try:
             async with asyncio.timeout(EMPTY_S):
+                await wait_until(lambda: not self._space.has_newcomers, within_s=EMPTY_S)
                 for pid in await by_own_thread(self._list_users):
                     await self._send_away(pid)
                 await self._space.departures.settle()

@@ -151,6 +151,7 @@ class Arrivals:
         if not move.isalnum() or len(move) > 32:
             raise SsiError(f"a move called {move!r:.60}")
         await self._ready.wait()
+        self._asking.check_stays()
         await criu.learn_kernel()
         lazy = wire.get_int(call.body, "way", 0, len(Way) - 1) == Way.LATER
         room.check(
@@ -159,6 +160,7 @@ class Arrivals:
         folder = await room.make(move)
         try:
             wishes = await self._receive(call, folder)
+            self._asking.check_stays()
         except BaseException:
             shutil.rmtree(folder, ignore_errors=True)
             raise

@@ -14,6 +14,7 @@ from ssi.common import frames, wire
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
+from ssi.node.asking import Asking
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
 from ssi.node.launcher import LEADS, Program
@@ -31,7 +32,10 @@ from ssi.node.runner import receive_request
 class Births:
     """Starts bodies, each with the descriptors of its ghost."""
 
-    def __init__(self, bodies: Bodies, stand_ins: StandIns, device: Device, ics: Ics) -> None:
+    def __init__(
+        self, asking: Asking, bodies: Bodies, stand_ins: StandIns, device: Device, ics: Ics
+    ) -> None:
+        self._asking = asking
         self._bodies = bodies
         self._stand_ins = stand_ins
         self._device = device
@@ -46,6 +50,7 @@ class Births:
         if self._bodies.find_by_ghost(key) and key not in self._bodies.starting:
             return {"error": 0, "what": ""}
         if key not in self._bodies.starting:
+            self._asking.check_stays()
             # A separate task: the caller's ssid may be killed, and the next ssid asks again.
             self._bodies.starting[key] = task = asyncio.create_task(
                 self._start(call.node, key, call.body, request)
