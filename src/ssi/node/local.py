@@ -345,8 +345,11 @@ class LocalServer:
     async def _converse(self, connection: socket.socket, peer: Peer) -> None:
         caller = _Caller(connection)
         try:
-            async with asyncio.timeout(REQUEST_S):
-                call = await caller.call
+            # A loop that has stood still reads the request before this wait ends.
+            if not (await asyncio.wait([caller.call], timeout=REQUEST_S))[0]:
+                self._complaints.add(_name(peer), f"no request within {REQUEST_S} s")
+                return
+            call = caller.call.result()
             request = Request(
                 call.argv, call.environment, call.cwd, call.umask,
                 peer.pid, peer.uid, peer.gid, peer.groups, caller.inbox,
@@ -357,8 +360,6 @@ class LocalServer:
             caller.post(frames.encode_frame(Reply.END, bytes([status & 0xFF])))
             # The caller may read slowly (`cluster -v | less`), but holds only its user's share.
             await caller.flush()
-        except TimeoutError:
-            self._complaints.add(_name(peer), f"no request within {REQUEST_S} s")
         except asyncio.CancelledError:
             if not caller.has_gone:
                 raise

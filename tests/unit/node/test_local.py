@@ -244,6 +244,22 @@ def test_who_sends_no_request_is_closed(running: Serving, monkeypatch: pytest.Mo
         assert line.recv(100) == b""
 
 
+def test_the_daemons_own_delay_does_not_count_against_a_caller(
+    running: Serving, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(local, "REQUEST_S", 1.0)
+    with running.connect() as line:
+        # The server accepts in order: by this answer, the first caller's time runs.
+        assert running.ask("tell")[0] == 3
+
+        def stand_still() -> None:
+            line.sendall(frames.encode_call(["tell"]))
+            time.sleep(1.1)
+
+        running.call(stand_still)
+        assert read_answer(line)[0] == 3
+
+
 def test_one_user_has_a_share(running: Serving, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(local, "ROOT_SHARE", 2)
     monkeypatch.setattr(local, "USER_SHARE", 2)
