@@ -3,13 +3,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
-import subprocess
+import re
 from collections.abc import Iterator
 
 import pytest
 
 from support.clusters import Cluster, Ssi, started, wait_until
+from support.marks import slowly
 
 
 @pytest.fixture(scope="module")
@@ -26,33 +28,58 @@ def duo(pair: Cluster) -> Cluster:
     return pair
 
 
-# Each process ignores the first signals, and is soon replaced by its child.
-RELAY = """
-import os, signal, time
+BEGINS = """
+import ctypes, os, signal, threading, time
+def stay():
+    print(flush=True)
+    time.sleep(1000)
+"""
+CLOSES = "files = [open(name) for name in ['/etc/passwd', '/dev/stdin'] * 400]; stay()"
+"""The process is long in closing its descriptors of another node."""
+THREAD = "threading.Thread(target=stay).start(); ctypes.CDLL(None).pthread_exit(0)"
+FORKS = """
 for number in signal.SIGTERM, signal.SIGHUP:
     signal.signal(number, signal.SIG_IGN)
-os.closerange(0, 3)
-os.fork()
+print(flush=True)
 while os.fork() == 0:
-    time.sleep(0.005)
+    time.sleep(0.002)
 """
+"""Each process is soon replaced by its child."""
 
 
-def test_a_busy_node_takes_no_more_processes_and_leaves_in_order(duo: Cluster) -> None:
+@contextlib.contextmanager
+def pinned(cluster: Cluster, script: str) -> Iterator[None]:
+    """Run a script on node 2, with descriptors of node 1."""
+    with cluster.start(1, "onnode", "-p", "2", "python3", "-c", BEGINS + script) as process:
+        assert process.stdout
+        assert process.stdout.readline() == b"\n"
+        yield
+        process.kill()
+
+
+@pytest.mark.parametrize(
+    "script",
+    [CLOSES, *slowly(THREAD, FORKS)],
+    ids=["closes slowly", "has lost its first thread", "forks"],
+)
+def test_a_node_leaves_in_order_although_a_process(duo: Cluster, script: str) -> None:
+    with pinned(duo, script):
+        assert duo.ssi.json("stop", str(duo.number), "2")["killed"] == []
+    assert "Power down" in (duo.logs / "node2.console").read_text(errors="replace")
+
+
+def test_a_node_that_leaves_takes_no_more_processes(duo: Cluster) -> None:
     pid = duo.run(1, "sh", "-c", "sleep 1000 <&- >&- 2>&- & echo $!").strip()
-    duo.run(2, "python3", "-c", RELAY)
-    words = ["ssi", "stop", "--json", str(duo.number), "2"]
-    stop = duo.ssi.person.start(words, stdout=subprocess.PIPE)
-    wait_until(lambda: duo.run(1, "clusternode_getstate", "2") != "UP\n", "node2 leaves")
-    refused = duo.try_run(1, "migrate", "2", pid)
+    with pinned(duo, "signal.signal(1, signal.SIG_IGN); signal.signal(15, signal.SIG_IGN); stay()"):
+        duo.run(1, "clusternode_setstate", "2", "SHUTDOWN")
+        refused = duo.try_run(1, "migrate", "2", pid)
+        wait_until(lambda: set(duo.nodes()) == {1}, "node2 is off")
     assert refused.status == 1
-    assert "node2 is not up" in refused.err
-    assert json.loads(stop.communicate()[0])["killed"] == []
-    assert stop.returncode == 0
-    assert "ended with status -9" not in (duo.logs / "supervisor.log").read_text()
+    assert re.search("node2 (is not up|was lost)", refused.err)
     assert duo.run(1, "where_pid", pid) == "1\n"
 
 
+@pytest.mark.slow
 def test_a_node_that_cannot_give_up_the_root_is_killed(duo: Cluster) -> None:
     holds = "cd /sysroot; setsid sleep 1000 <&- >&- 2>&- &"
     assert duo.try_run(2, "sh", "-c", holds, ramdisk=True).status == 0

@@ -8,13 +8,14 @@ import ctypes
 import logging
 import os
 import signal
+import time
 
 from ssi.common.errors import SsiError
 from ssi.node import dlm, root
 from ssi.node.hostline import HostLine
 from ssi.node.ipc import device as segments
 from ssi.node.porter import program
-from ssi.node.processes import find_process, list_userland
+from ssi.node.processes import find_process, list_exiting, list_userland
 from ssi.node.smallfiles import read_record
 from ssi.node.waiting import wait_until
 
@@ -23,6 +24,9 @@ logger = logging.getLogger(__name__)
 RB_POWER_OFF = 0x4321FEDC
 USERS_S = 3.0
 STEP_S = 5.0
+UNMOUNT_S = 20.0
+"""A busy node needs seconds to write its data and to give back its locks."""
+AGAIN_S = 0.5
 
 PAGES = "ssi-pages"
 """The process that keeps a moved process's memory until all pages are fetched
@@ -65,17 +69,44 @@ def _has_pages() -> bool:
     return False
 
 
+def _list_users() -> list[int]:
+    """Return the processes that may use the root. An exiting process needs the porter."""
+    return [*list_userland(), *list_exiting()]
+
+
+def _kill_users() -> bool:
+    """Kill the userland's processes, which may have forked meanwhile; False if none is left."""
+    pids = _list_users()
+    _signal(pids, signal.SIGKILL)
+    return bool(pids)
+
+
 async def end_userland() -> None:
     """End every process of the userland: SIGTERM and SIGHUP, then SIGKILL."""
-    pids = list_userland()
+    pids = _list_users()
     _signal(pids, signal.SIGTERM)
     _signal(pids, signal.SIGHUP)  # interactive shells ignore SIGTERM
     _signal(pids, signal.SIGCONT)
-    if not await wait_until(lambda: not list_userland(), within_s=USERS_S):
-        left = list_userland()
-        logger.warning("killing %s", left)
-        _signal(left, signal.SIGKILL)
-        await wait_until(lambda: not list_userland(), within_s=STEP_S)
+    if not await wait_until(lambda: not _list_users(), within_s=USERS_S):
+        logger.warning("killing %s", _list_users())
+        await wait_until(lambda: not _kill_users(), within_s=STEP_S)
+
+
+async def _give_up_root() -> bool:
+    """Unmount the root, whose last users may still be ending; False if the time is up."""
+    until_s = time.monotonic() + UNMOUNT_S
+    while True:
+        failure = ""
+        _kill_users()
+        try:
+            await root.leave_root()
+        except SsiError as error:
+            failure = str(error)
+        if await root.wait_unmounted(within_s=AGAIN_S):
+            return await dlm.wait_gone(within_s=UNMOUNT_S)
+        if time.monotonic() > until_s:
+            logger.warning("%s; processes left: %s", failure or "still mounted", _list_users())
+            return False
 
 
 async def leave(host: HostLine, how: str, disk: root.Disk) -> bool:
@@ -90,11 +121,7 @@ async def leave(host: HostLine, how: str, disk: root.Disk) -> bool:
     await end_userland()
     await wait_until(lambda: not _kill_porter(), within_s=STEP_S)
     segments.remove_all()
-    try:
-        await root.leave_root()
-    except SsiError as error:
-        logger.warning("%s", error)
-    if not (await root.wait_unmounted(within_s=STEP_S) and await dlm.wait_gone(within_s=STEP_S)):
+    if not await _give_up_root():
         # Leaving the ring with a lockspace would have us fenced; the host's deadline decides.
         host.say("trouble", text="the root is still in use")
         return False

@@ -18,7 +18,7 @@ HZ = 100
 """Ticks in a second, as the kernel tells them."""
 
 # Fields of /proc/PID/stat behind the name.
-_FLAGS, _USER, _SYSTEM, NICE, START = 6, 11, 12, 16, 19
+_FLAGS, _USER, _SYSTEM, NICE, _THREADS, START = 6, 11, 12, 16, 17, 19
 
 _EXITING = 0x4
 _NOT_EXECUTED = 0x40
@@ -97,6 +97,17 @@ def list_userland() -> list[int]:
                 pids.append(int(entry))
         except OSError:
             continue
+    return pids
+
+
+def list_exiting() -> list[int]:
+    """Return the processes that are closing their files, or whose first thread alone has ended."""
+    pids = []
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with contextlib.suppress(OSError, IndexError):
+            fields = read_stat(pid)
+            if int(fields[_FLAGS]) & _EXITING and (fields[0] != "Z" or int(fields[_THREADS]) > 1):
+                pids.append(pid)
     return pids
 
 

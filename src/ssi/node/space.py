@@ -103,6 +103,12 @@ class ProcessSpace:
         return bool(self._arrivals.moves or self.bodies.starting)
 
     async def _run(self) -> None:
+        try:
+            await self._serve()
+        finally:
+            self.device.close()
+
+    async def _serve(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.porter.run())
             group.create_task(self.listener.run(self.launcher))

@@ -341,6 +341,13 @@ class Device:
         # ssid checks permission at each open.
         Path(PATH).chmod(0o666)
 
+    def close(self) -> None:
+        """Give up the channel: once the porter has ended too, all pending requests fail."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+            self.porter.give_channel(-1)
+
     def serve_fifos(self, owner: FifoOwner) -> None:
         """Have `owner` asked about the FIFOs of the root."""
         self._fifos = self._openers[Kind.FIFO] = owner
