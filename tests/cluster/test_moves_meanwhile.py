@@ -26,6 +26,7 @@ CASES = [
     ("pair last", "dumped", "moved\nnode2 b'last'"),
     ("pair", "dumped", "moved\nnode2 b''"),
     ("end_in_transit", "", "moved\nnode2 b'late'"),
+    ("many_pipes", "", r"the process has too many descriptors that .*\nnode1 b'last'"),
     ("position", "dumped", "moved\nnode2 b'second'"),
     ("grown_file", "dumped", "moved\nnode2 b'old and more'"),
     ("replaced_file", "dumped", r".*its file /root/\S+ was renamed or removed .*\nnode1 b'old'"),

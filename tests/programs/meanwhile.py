@@ -6,6 +6,7 @@ Runs on node 1. Prints the outcome of `migrate`, then the child's node and the c
 
 import ctypes
 import os
+import resource
 import select
 import socket
 import struct
@@ -126,6 +127,22 @@ def end_in_transit():
     print(child.step())
 
 
+def many_pipes():
+    resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+    pipes = [os.pipe() for _ in range(1000)]
+
+    def steps():
+        for _, writer in pipes:
+            os.close(writer)
+        yield
+        yield os.read(pipes[-1][0], 9)
+
+    child = Child(steps())
+    child.move()
+    os.write(pipes[-1][1], b"last")
+    print(child.step())
+
+
 def position():
     Path("file").write_text("first second")
     fd = os.open("file", os.O_RDONLY)
@@ -184,7 +201,8 @@ def late_fork():
         with socket.create_server(("", 0)) as server:
             yield
             alive, kept = os.pipe()
-            if not os.fork():
+            # os.fork reads the cluster's /proc, and so would wait for ssid.
+            if not libc.fork():
                 os.close(kept)
                 os.read(alive, 1)
                 os._exit(0)

@@ -28,6 +28,8 @@ logger = logging.getLogger(__name__)
 
 SOCKET = Path("/run/ssi/public/move.sock")
 BACKLOG = 64
+LONGEST_ANSWER = 4096
+"""MOVE_MAX in native/criu/move.h."""
 
 _REQUEST = struct.Struct("=Ii32s")
 _ANSWER = struct.Struct("=III")

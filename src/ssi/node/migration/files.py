@@ -13,13 +13,16 @@ import dataclasses
 import errno
 import os
 import select
+import signal
 import socket
 import stat
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
+from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
 from ssi.node.migration import nameless, rewrite, sockets
+from ssi.node.migration.barrier import LONGEST_ANSWER, make_ghost
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.rewrite import FileType
 from ssi.node.migration.wishes import File
@@ -95,6 +98,11 @@ class Files:
                 found.kept.append(fd)
                 found.halves += [fd] if fd in halves else []
             found.files.append(file)
+        if len(make_ghost(MAX_NODE, found.kept, range(signal.NSIG)).pack()) > LONGEST_ANSWER:
+            raise CannotMove(
+                f"the process has too many descriptors that would stay here: {len(found.kept)}",
+                number=errno.EBUSY,
+            )
         nameless.keep_mapped(folder, entries)
         rewrite.make_external(folder, entries)
         return found
