@@ -17,7 +17,8 @@ from support.clusters import started
 from support.tree import find_tool
 
 SETTINGS = Settings(
-    seed=int(os.environ.get("SOAK_SEED", "1")),
+    # This seed begins with a killed ssid and a crash, and goes on with a stop and a killed porter.
+    seed=int(os.environ.get("SOAK_SEED", "1702")),
     minutes=float(os.environ.get("SOAK_MINUTES", "1.5")),
     disks=int(os.environ.get("SOAK_DISKS", "1")),
 )
@@ -30,7 +31,6 @@ def cluster(ssi):
         yield cluster
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(60 * SETTINGS.minutes + 3 * FOR_EVER_S)
 def test_soak(cluster):
     with (cluster.logs / "soak-history").open("w") as file:
