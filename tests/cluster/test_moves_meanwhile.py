@@ -48,3 +48,8 @@ def test_a_move(trio, case, point, outcome):
         assert run_in_ramdisk(trio, 1, PAUSE.format(point)).status == 0
     said = trio.python(1, PROGRAM, *case.split())
     assert re.fullmatch(outcome, said.strip()), repr(said)
+
+
+@pytest.mark.slow
+def test_many_threads_are_killed_while_criu_releases_them(trio):
+    assert trio.python(1, PROGRAM, "killed_at_arrival") == "moved\nhas ended\n"

@@ -13,6 +13,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 
@@ -238,6 +239,21 @@ def deleted_file():
     child = Child(steps())
     child.move()
     print(child.step())
+
+
+def killed_at_arrival():
+    def steps():
+        threading.stack_size(1 << 16)
+        for _ in range(200):
+            threading.Thread(target=time.sleep, args=(1000,)).start()
+        yield
+
+    child = Child(steps())
+    child.move()
+    # CRIU is still releasing the threads when `migrate` returns.
+    subprocess.run(["sh", "-c", f"migrate 1 {child.pid} && kill -9 {child.pid}"], check=True)
+    wait_until(lambda: os.waitpid(child.pid, os.WNOHANG)[0])
+    print("has ended")
 
 
 def connection(host):
