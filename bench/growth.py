@@ -1,0 +1,106 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A move's cost for a process with ten times the usual mappings, descriptors or threads.
+
+The bench moves a process to node 2 and home. The figures are the time of both moves, the CPU time
+of both ssids, and the growth of their peak memory. A ratio above 10 shows a step that grows faster
+than the process. "polled" are descriptors that an epoll knows by their former numbers.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import statistics
+import sys
+import tempfile
+from pathlib import Path
+
+sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
+
+from bench.setting import count_rounds, median_ratio, print_row, running
+
+from ssi.host import native
+from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
+
+USUAL = {"mappings": 1000, "descriptors": 200, "polled": 100, "threads": 50}
+FACTOR = 10
+PROGRAM = "/usr/local/bin/bench-growth"
+TICKS = 100
+
+# Prints the time of a move to node 2 and home.
+MOVE = """
+import subprocess, sys, time
+nowhere = subprocess.DEVNULL
+with subprocess.Popen(
+    sys.argv[1:], stdin=nowhere, stdout=subprocess.PIPE, stderr=nowhere, start_new_session=True,
+) as process:
+    try:
+        pid = str(int(process.stdout.read()))
+        start = time.perf_counter()
+        for node in "21":
+            subprocess.run(["migrate", "-w", node, pid], check=True)
+        print(time.perf_counter() - start)
+    finally:
+        process.kill()
+"""
+
+# Prints ssid's ticks, peak memory and present memory, and resets the peak.
+LOOK = f"""{FIND_DAEMON}
+awk '{{print $14 + $15}}' /proc/$daemon/stat
+awk '/VmHWM|VmRSS/ {{print $2}}' /proc/$daemon/status
+echo 5 >/proc/$daemon/clear_refs
+"""
+
+
+def install(cluster: Cluster) -> None:
+    """Put the program on the root."""
+    with tempfile.TemporaryDirectory() as directory:
+        program = Path(directory) / "growth"
+        native.compile_program(Path(__file__).with_name("growth.c"), program, ["-static"])
+        script = f"cat >{PROGRAM} && chmod 755 {PROGRAM}"
+        cluster.run(1, "sh", "-c", script, given=program.read_bytes())
+
+
+def look(cluster: Cluster) -> list[int]:
+    """Return the sums of LOOK's figures on both nodes."""
+    both = (map(int, run_in_ramdisk(cluster, node, LOOK).out.split()) for node in (1, 2))
+    return [first + second for first, second in zip(*both, strict=True)]
+
+
+def measure(cluster: Cluster, kind: str, count: int) -> tuple[float, float, float]:
+    """Return the seconds of two moves, ssid's CPU seconds, and the MB that ssid took."""
+    ticks_before, _, resident = look(cluster)
+    seconds = float(cluster.python(1, MOVE, PROGRAM, kind, str(count)))
+    ticks, peak, _ = look(cluster)
+    return seconds, (ticks - ticks_before) / TICKS, (peak - resident) / 1024
+
+
+def main() -> int:
+    """Run the rounds on a cluster of two."""
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--kind", choices=USUAL, action="append", help="only this kind")
+    args = parser.parse_args()
+    found: dict[tuple[str, int], list[tuple[float, float, float]]] = {
+        (kind, USUAL[kind] * factor): [] for kind in args.kind or USUAL for factor in (1, FACTOR)
+    }
+    with running(2, "-m", "768") as cluster:
+        install(cluster)
+        # CRIU probes a kernel's features only at the first move.
+        measure(cluster, "threads", 0)
+        for _ in count_rounds(args.rounds):
+            for (kind, count), figures in found.items():
+                figures.append(measure(cluster, kind, count))
+    print_row("", ("s", "ssid's s", "ssid's MB"))
+    for (kind, count), figures in found.items():
+        columns = list(zip(*figures, strict=True))
+        print_row(f"{count} {kind}", (f"{statistics.median(one):.2f}" for one in columns))
+        if count != USUAL[kind]:
+            usual = list(zip(*found[kind, USUAL[kind]], strict=True))
+            print_row("  ratio", (f"{median_ratio(columns[n], usual[n]):.1f}" for n in (0, 1)))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
