@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Clusters start on hosts with unusual paths, and with the least memory that can be asked for."""
+"""Clusters start on hosts with unusual paths or a small /dev/shm, and with the least memory."""
 
 from __future__ import annotations
 
 import subprocess
+
+import pytest
 
 from support.clusters import COMMAND_S, Ssi
 
@@ -34,3 +36,28 @@ def test_a_home_with_a_space_a_comma_and_a_colon_and_the_least_memory(ssi: Ssi) 
     )  # fmt: skip
     assert (done.returncode, done.stdout) == (0, f"42\n{512 << 20}\n"), done.stderr
     assert "96 MB of memory are too little for a node: each node gets 128 MB" in done.stderr
+
+
+SMALL_SHM = """\
+mount -t tmpfs -o size=64m,noexec shm /dev/shm || exit 99
+set -e
+ssi start 1 -m 400M "$@" >&2
+trap 'ssi rm 1 >&2; ssi clean --kept 10001 >&2' EXIT
+ssi exec 1 -- python3 -c 'print(len(b"x" * (200 << 20)) >> 20)'
+"""
+
+
+def test_a_node_needs_no_room_in_a_containers_dev_shm(ssi: Ssi) -> None:
+    person = ssi.person
+    own = str(person.home / "container")
+    environment = {**person.environment, "XDG_STATE_HOME": own}
+    alone = ["unshare", "--user", "--map-root-user", "--mount"]
+    words = ssi.images.options
+    done = subprocess.run(
+        [*person.prefix, *alone, "sh", "-c", SMALL_SHM, "sh", *words], env=environment,
+        cwd=person.home, stdin=subprocess.DEVNULL, capture_output=True, text=True,
+        timeout=COMMAND_S, check=False,
+    )  # fmt: skip
+    if done.returncode == 99 or done.stderr.startswith("unshare:"):
+        pytest.skip("no user namespace in which a small /dev/shm could be mounted: allow them")
+    assert (done.returncode, done.stdout) == (0, "200\n"), done.stderr

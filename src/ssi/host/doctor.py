@@ -33,6 +33,8 @@ KEEP_MIB = 1536
 
 MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
 
+CONTAINER_LIMIT = Path("/sys/fs/cgroup/memory.max")
+
 SOCKET_PATH_BYTES = 107
 LONGEST_SOCKET = "10001-01234567/uml/n127-4194304-9999.notify"
 
@@ -101,14 +103,9 @@ def _check_machine() -> Iterator[Check]:
 
 def _check_room() -> Iterator[Check]:
     wanted = NODE_MIB * START_NODES
-    folder = probes.memory_folder()
     yield _check(
-        "memory files", Need.RUN, probes.try_executable_memory(folder), f"{folder}, executable",
-        f"remount {folder} without noexec: nodes keep their memory there and run from it",
-    )  # fmt: skip
-    yield _check_free(
-        "room for memory", Need.RUN, folder, wanted,
-        f"enlarge {folder}; in a container: --shm-size",
+        "memory files", Need.RUN, probes.try_executable_memory(), "executable",
+        "nodes keep their memory in a memfd and run from it; let the security policy allow that",
     )  # fmt: skip
     available = _available_memory_mib()
     yield _check(
@@ -129,8 +126,16 @@ def _check_room() -> Iterator[Check]:
 def _available_memory_mib() -> int:
     for line in Path("/proc/meminfo").read_text().splitlines():
         if line.startswith("MemAvailable:"):
-            return int(line.split()[1]) >> 10
+            return min(int(line.split()[1]) >> 10, _read_container_limit_mib())
     return 0
+
+
+def _read_container_limit_mib() -> int:
+    """Return the memory limit of this container's cgroup, which /proc/meminfo ignores."""
+    try:
+        return int(CONTAINER_LIMIT.read_text()) >> 20
+    except (OSError, ValueError):  # no container, or "max"
+        return sys.maxsize
 
 
 def _existing(folder: Path) -> Path:
@@ -192,7 +197,7 @@ def _check_namespaces() -> Iterator[Check]:
     if os.getuid() == 0:
         return  # root has all the user numbers already
     yield _check(
-        "user namespaces", Need.BUILD, probes.try_command("unshare", "-U", "true"), "allowed",
+        "user namespaces", Need.BUILD, probes.try_command("unshare", "-Ur", "true"), "allowed",
         "sysctl kernel.unprivileged_userns_clone=1 user.max_user_namespaces=10000 "
         "kernel.apparmor_restrict_unprivileged_userns=0",
     )  # fmt: skip

@@ -9,9 +9,7 @@ import mmap
 import os
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
-from pathlib import Path
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -57,18 +55,10 @@ def try_ptrace() -> str | None:
     return _try_in_child(_be_traced)
 
 
-def memory_folder() -> Path:
-    """Return where UML keeps the memory of a node, given the environment we start it with."""
-    shared = Path("/dev/shm")
-    mounts = Path("/proc/mounts").read_text().splitlines()
-    tmpfs = any(line.split()[1:3] == [str(shared), "tmpfs"] for line in mounts)
-    return shared if tmpfs else Path("/tmp")
-
-
-def try_executable_memory(folder: Path) -> str | None:
-    """Return why a file in `folder` may not be mapped executable, None when it may."""
+def try_executable_memory() -> str | None:
+    """Return why a memfd, which holds a node's memory, may not be mapped executable, or None."""
     try:
-        with tempfile.TemporaryFile(dir=folder) as file:
+        with os.fdopen(os.memfd_create("probe"), "r+b") as file:
             file.truncate(mmap.PAGESIZE)
             protection = mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC
             mmap.mmap(file.fileno(), mmap.PAGESIZE, prot=protection).close()

@@ -39,7 +39,13 @@ def test_too_little_of_anything_is_told(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(doctor, "BUILD_MIB", 1 << 40)
     monkeypatch.setattr(doctor, "KEEP_MIB", 1 << 40)
     missing = {check.name for check in doctor._check_room() if check.state is State.MISSING}
-    assert missing == {"room for memory", "memory", "room for builds", "room for clusters"}
+    assert missing == {"memory", "room for builds", "room for clusters"}
+
+
+def test_a_containers_memory_limit_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "memory.max").write_text(f"{64 << 20}\n")
+    monkeypatch.setattr(doctor, "CONTAINER_LIMIT", tmp_path / "memory.max")
+    assert "64 MiB available, 480 are needed" in [check.found for check in doctor._check_room()]
 
 
 def test_low_limits_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -93,7 +99,7 @@ def test_probes_say_why() -> None:
     assert "no-such-program" in (probes.try_command("no-such-program") or "")
     assert probes.try_imports("json", "os") is None
     assert "no_such_module" in (probes.try_imports("no_such_module") or "")
-    assert probes.try_executable_memory(Path("/proc/no-such-folder"))
+    assert probes.try_executable_memory() is None
 
 
 def test_our_list_says_what_a_package_is_for() -> None:

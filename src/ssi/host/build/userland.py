@@ -62,7 +62,8 @@ def find_mode() -> str:
 
 def _check_user_namespaces() -> None:
     """Raise BuildError if this system lets normal users have no user namespace."""
-    tried = subprocess.run(["unshare", "--user", "true"], check=False, capture_output=True)
+    # Ubuntu allows the namespace itself, and refuses only the map of users.
+    tried = subprocess.run(["unshare", "-Ur", "true"], check=False, capture_output=True)
     if tried.returncode:
         raise BuildError(
             "this system allows no user namespaces, which a root is made in",
