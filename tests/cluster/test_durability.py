@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from support.clusters import Cluster, Ssi, find_porter, started, wait_until
 from support.packages import install_packages
 from support.power import crash_after
 
@@ -87,6 +87,22 @@ def test_sync_covers_the_writes_of_another_node(duo: Cluster, sync: str) -> None
     with crash_after(duo, 2):
         duo.run(1, "sh", "-c", f"onnode 2 sh -c 'echo {sync} >/root/written'; {sync}")
     assert duo.run(1, "cat", "/root/written") == f"{sync}\n"
+
+
+INTERRUPTED = """\
+import ctypes, os, signal, sys, threading
+porter = int(sys.argv[1])
+root = os.open("/", os.O_RDONLY)
+signal.signal(signal.SIGALRM, lambda *_: None)
+os.kill(porter, signal.SIGSTOP)
+threading.Timer(1, os.kill, (porter, signal.SIGCONT)).start()
+signal.setitimer(signal.ITIMER_REAL, 0.2)
+print(ctypes.CDLL(None).syncfs(root))
+"""
+
+
+def test_no_signal_interrupts_a_held_sync(duo: Cluster) -> None:
+    assert duo.python(1, INTERRUPTED, find_porter(duo, 1)) == "0\n"
 
 
 SQLITE = """\

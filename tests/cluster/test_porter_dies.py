@@ -9,28 +9,10 @@ import os
 import pytest
 
 from support import ipc, queues
-from support.clusters import Cluster, wait_until
+from support.clusters import Cluster, find_porter, wait_until
 from support.fifos import Doing, Refused, acting
 
 pytestmark = pytest.mark.reuses
-
-FIND_PORTER = """\
-for process in /proc/[0-9]*; do
-    read -r name <$process/comm && [ "$name" = porter ] || continue
-    parent=$(sed -n 's/^PPid:[^0-9]*//p' $process/status)
-    read -r of </proc/$parent/comm
-    [ "$of" = porter ] || echo ${process#/proc/}
-done 2>/dev/null
-"""
-"""Not what it has forked."""
-
-
-def find_porter(cluster: Cluster, node: int) -> str:
-    """Return the PID of a node's porter, "" if there is none."""
-    return cluster.ssi(
-        "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--",
-        "sh", "-c", FIND_PORTER,
-    ).strip()  # fmt: skip
 
 
 def kill_porter(cluster: Cluster, node: int) -> None:

@@ -237,6 +237,25 @@ def kill_daemon(cluster: Cluster, node: int) -> None:
     run_in_ramdisk(cluster, node, f"{FIND_DAEMON} kill -9 $daemon")
 
 
+FIND_PORTER = """\
+for process in /proc/[0-9]*; do
+    read -r name <$process/comm && [ "$name" = porter ] || continue
+    parent=$(sed -n 's/^PPid:[^0-9]*//p' $process/status)
+    read -r of </proc/$parent/comm
+    [ "$of" = porter ] || echo ${process#/proc/}
+done 2>/dev/null
+"""
+"""Not what it has forked."""
+
+
+def find_porter(cluster: Cluster, node: int) -> str:
+    """Return the PID of a node's porter, "" if there is none."""
+    return cluster.ssi(
+        "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--",
+        "sh", "-c", FIND_PORTER,
+    ).strip()  # fmt: skip
+
+
 def set_fault(cluster: Cluster, node: int, fault: str) -> None:
     """Set a fault on a node at a point of the next move (src/ssi/node/faults.py)."""
     done = run_in_ramdisk(cluster, node, f"echo {fault} >/run/ssi/public/fault")
