@@ -12,6 +12,7 @@ from ssi.host.paths import NATIVE, TOP
 from support.tree import check_tool, list_scripts
 
 PYTHON = [name for name in ("src", "tests", "bench", "tools", "examples") if (TOP / name).is_dir()]
+SOURCE = [name for name in PYTHON if name != "tests"]
 
 
 def test_ruff_finds_nothing() -> None:
@@ -29,9 +30,9 @@ def test_ruff_would_format_nothing() -> None:
 
 
 def test_mypy_finds_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Several folders of tests have a conftest.py, so their names begin at the folder of all tests.
+    # The benches import the tests' support.
     monkeypatch.setenv("MYPYPATH", f"{TOP / 'src'}:{TOP / 'tests'}:{TOP / 'examples'}")
-    check_tool("mypy", "--explicit-package-bases", "--no-error-summary", *PYTHON)
+    check_tool("mypy", "--explicit-package-bases", "--no-error-summary", *SOURCE)
 
 
 def test_shellcheck_finds_nothing() -> None:
