@@ -17,13 +17,16 @@ PYTEST := $(VENV)/bin/python -P -m pytest
 RUN_TESTS := $(VENV)/bin/python -P tools/run_tests.py
 # Clusters wait more than they compute: four at once keep two processors busy.
 WORKERS ?= 4
+SEED ?= 1
+MINUTES ?= 30
+DISKS ?= 1
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
 # -P keeps the folder one happens to be in off the module path.
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages demo check check-machines check-cluster check-slow test install package uninstall clean help
+.PHONY: setup packages demo check check-machines check-cluster check-slow soak test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
@@ -32,6 +35,7 @@ help:
 	@echo 'make check-cluster  tests that boot virtual nodes'
 	@echo 'make check-machines tests that install two machines in QEMU; for root'
 	@echo 'make check-slow     many nodes, long series of faults, the packages'
+	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS)'
 	@echo 'make test           everything, from setting up to the last test'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
 	@echo 'make package        a wheel and a Debian package with the images inside, in $(DIST)'
@@ -80,6 +84,10 @@ check-cluster: $(STAMP)
 check-slow: ALSO = machines
 check-slow: setup
 	$(PYTEST) -m slow tests
+
+soak: setup
+	bin/ssi build all
+	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) $(PYTEST) -qs tests/cluster/test_soak.py
 
 test: ALSO = test
 test: setup
