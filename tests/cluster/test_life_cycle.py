@@ -3,13 +3,27 @@
 
 from __future__ import annotations
 
+import signal
+from collections.abc import Iterator
+
 import pytest
 
 from support.clusters import Cluster, kill_daemon, run_in_ramdisk, wait_until
+from support.families import Parent, move
 
 pytestmark = pytest.mark.reuses
 
+STOPPED, CONTINUED = signal.SIGSTOP << 8 | 0x7F, 0xFFFF
 WITHIN_S = 60
+
+
+@pytest.fixture
+def parent(trio: Cluster) -> Iterator[Parent]:
+    """A parent on node 1."""
+    parent = Parent(trio)
+    yield parent
+    trio.try_run(3, "pkill", "-KILL", "-f", "Has children, and tells")
+    parent.end()
 
 
 def python(cluster: Cluster, script: str, *args: str) -> list[str]:
@@ -17,6 +31,65 @@ def python(cluster: Cluster, script: str, *args: str) -> list[str]:
     done = cluster.try_run(1, "python3", "-c", script, *args, within_s=WITHIN_S)
     assert (done.status, done.err) == (0, "")
     return done.out.split()
+
+
+# The parent runs before its child whenever it can, and so sees each state of the child.
+HEARS = """
+import os, signal, subprocess, sys, threading, time
+def hear():
+    while True:
+        heard.append(os.waitpid(child, os.WUNTRACED | os.WCONTINUED)[1])
+        if os.WIFSIGNALED(heard[-1]):
+            return
+def send(number):
+    count = len(heard)
+    subprocess.run(["onnode", "3", "kill", f"-{number}", str(child)], check=True)
+    while len(heard) == count:
+        time.sleep(0.02)
+def move(node):
+    subprocess.run(["migrate", str(node), str(child)], check=True)
+def start(*argv):
+    global child, heard, hearing
+    process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    process.stdout.readline()
+    started.append(process)
+    child, heard, hearing = process.pid, [], threading.Thread(target=hear)
+    hearing.start()
+    os.sched_setscheduler(hearing.native_id, os.SCHED_FIFO, os.sched_param(1))
+started = []
+exec(sys.argv[1])
+send("KILL")
+hearing.join()
+print(*heard)
+"""
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["echo; exec cat", "exec 3<&0; cat <&3 & echo; wait"],
+    ids=["alone", "its descriptors stay in use"],
+)
+def test_a_stopped_child_that_is_killed_has_not_continued(trio: Cluster, command: str) -> None:
+    steps = f"start('onnode', '2', 'sh', '-c', {command!r}); send('STOP')"
+    assert python(trio, HEARS, steps) == [str(STOPPED), "9"]
+
+
+def test_a_stopped_child_that_moves_stays_stopped(trio: Cluster) -> None:
+    steps = "start('sh', '-c', 'echo; exec sleep 1000'); send('STOP'); move(2); move(1)"
+    steps += "; send('CONT'); send('STOP')"
+    assert python(trio, HEARS, steps) == [str(STOPPED), str(CONTINUED), str(STOPPED), "9"]
+
+
+def test_a_stop_is_still_to_be_collected_after_both_have_moved(
+    trio: Cluster, parent: Parent
+) -> None:
+    child = parent.fork()
+    trio.run(1, "kill", "-STOP", child)
+    move(trio, parent.pid, 2)
+    move(trio, child, 2)
+    assert parent.wait(child) == STOPPED
+    trio.run(1, "kill", "-CONT", child)
+    assert parent.wait(child) == CONTINUED
 
 
 # A descendant's visit leaves stand-ins of all its ancestors on node 3.
@@ -111,6 +184,16 @@ def test_a_signal_reaches_a_group_whose_leader_has_ended(
     kill_group(trio, node, leave_member(trio, script))
 
 
+NEXT_PID = "echo $(($0 - 1)) >/run/ssi/proc/sys/kernel/ns_last_pid; sh -c 'echo $$'; :"
+
+
+def test_the_number_of_a_group_is_taken_while_a_member_lives(trio: Cluster) -> None:
+    group = leave_member(trio, f"onnode 2 sh -c '{SLEEPS}'")
+    assert trio.run(1, "sh", "-c", NEXT_PID, group).strip() != group
+    kill_group(trio, 1, group)
+    wait_until(lambda: trio.run(1, "sh", "-c", NEXT_PID, group).strip() == group, "it is free")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("lost", ["ssid", "node"])
 def test_a_group_is_found_after_its_home_was_away(trio: Cluster, lost: str) -> None:
@@ -120,6 +203,7 @@ def test_a_group_is_found_after_its_home_was_away(trio: Cluster, lost: str) -> N
     else:
         trio.crash(1)
         trio.add(1)
+    assert trio.run(1, "sh", "-c", NEXT_PID, group).strip() != group
     kill_group(trio, 1, group)
 
 
