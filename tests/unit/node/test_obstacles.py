@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from ssi.node.migration import obstacles
+from ssi.node.migration import obstacles, sharing
 from ssi.node.migration.criu import CannotMove
 from ssi.node.migration.holding import find_stop
 from ssi.node.migration.obstacles import NAMESPACES, Usual, check_right, list_obstacles
@@ -223,6 +223,29 @@ def check_shared(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None
 def state_of(pid: int) -> str:
     """Return a process's state, as in /proc."""
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+
+
+ONE_AFTER_ANOTHER = """
+counter = os.eventfd(0)
+while True:
+    child = os.fork() or os._exit(len(os.read(0, 1)))
+    print("ready", flush=True)
+    os.waitpid(child, 0)
+"""
+
+
+def test_a_child_that_has_just_been_forked_does_not_count(monkeypatch):
+    with running(ONE_AFTER_ANOTHER) as process:
+        listed = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+        monkeypatch.setattr(sharing, "list_others", lambda _: map(int, listed.read_text().split()))
+
+        def replace_child(_seconds):
+            print(end="x", file=process.stdin, flush=True)
+            assert process.stdout.readline() == "ready\n"
+
+        assert list(sharing.find_obstacles(process.pid))
+        monkeypatch.setattr(sharing.time, "sleep", replace_child)
+        assert not list(sharing.find_obstacles(process.pid))
 
 
 def test_who_stopped_a_process() -> None:
