@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import re
 import threading
-import time
+from time import monotonic, sleep  # some tests replace the functions in their module
 
 import pytest
 
@@ -35,17 +35,17 @@ class Pauses:
     def __init__(self, config):
         self._config = config
         self._longest_s = 0.0
-        self._looked = time.monotonic()
+        self._looked = monotonic()
         self._excuses = {}
         threading.Thread(target=self._look, daemon=True).start()
 
     def _look(self):
         while True:
-            time.sleep(LOOK_S)
+            sleep(LOOK_S)
             self._note()
 
     def _note(self):
-        before, self._looked = self._looked, time.monotonic()
+        before, self._looked = self._looked, monotonic()
         self._longest_s = max(self._longest_s, self._looked - before)
 
     def pytest_runtest_logstart(self):
