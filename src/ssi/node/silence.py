@@ -22,6 +22,9 @@ from ssi.node.quorum import Connection, CorosyncError
 LOOK_S = 1.0
 LISTEN_S = 0.5
 CMAP_MAP_STATS = 1
+SO_RCVBUFFORCE = 33
+BUFFER_BYTES = 2 << 20
+"""Each join is charged with a whole frame's buffer, so the default holds only a few joins."""
 
 Report = Callable[[set[int]], object]
 
@@ -53,6 +56,7 @@ def _follow(counters: Counters, report: Report) -> None:
     """Report the nodes that are heard, for as long as this node sends joins."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as joins:
         joins.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        joins.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
         joins.bind((MULTICAST, totem.PORT))
         while True:
             sent = counters.count_joins()

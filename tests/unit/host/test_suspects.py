@@ -63,6 +63,13 @@ def test_a_witness_that_stood_still_proves_nothing():
     assert not any(suspects.report(1, frozenset(), {2: IDLE}, now) for now in (0, 600))
 
 
+def test_a_witness_that_drops_joins_has_no_node_killed():
+    suspects = make(2)
+    for now in range(60):
+        assert not suspects.report(1, frozenset(), {2: IDLE}, now)
+        assert not suspects.report(2, frozenset({1}), {}, now + 0.5)
+
+
 def test_one_answer_or_a_new_ring_ends_a_suspicion():
     suspects = make(2)
     for now in range(60):

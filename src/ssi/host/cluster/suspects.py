@@ -75,7 +75,7 @@ class Suspects:
         self._heard[witness], self._spoke_s[witness] = heard | {witness}, now_s
         before = self._silences.get(witness, {})
         self._silences[witness] = {
-            node: self._extend(node, before.get(node), activity, now_s)
+            node: self._extend(witness, node, before.get(node), activity)
             for node, activity in silent.items()
         }
         decisions = []
@@ -87,11 +87,15 @@ class Suspects:
         return decisions
 
     def _extend(
-        self, node: int, silence: Silence | None, activity: Activity, now_s: float
+        self, witness: int, node: int, silence: Silence | None, activity: Activity
     ) -> Silence:
+        now_s = self._spoke_s[witness]
         if silence is None:
             return Silence(now_s, activity.cpu_s)
         has_spoken = node in self._spoke_s and self._spoke_s[node] > silence.at_s
+        if has_spoken and witness in self._heard[node]:
+            # Both run, and the network carries: the witness has only dropped joins.
+            return Silence(now_s, activity.cpu_s)
         return silence.extend(now_s, activity, has_spoken=has_spoken)
 
     def _decide(self, witness: int, node: int, silence: Silence) -> Decision | None:
