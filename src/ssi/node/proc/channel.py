@@ -100,18 +100,21 @@ class Channel:
             await self._gone
         finally:
             loop.remove_reader(self._fd)
+            for task in self._tasks:  # their answers would go to a closed descriptor
+                task.cancel()
             for executor in (self._notifier, self._forgetter):
                 executor.shutdown(wait=False, cancel_futures=True)
             os.close(self._fd)
 
     async def notify(self, notices: Sequence[bytes]) -> None:
         """Send the kernel notices about contents; skip the files that the kernel has forgotten."""
-        if notices:
+        if notices and not self._gone.done():
             await asyncio.get_running_loop().run_in_executor(self._notifier, self._tell, notices)
 
     async def forget(self, notice: bytes) -> None:
         """Have the kernel forget an entry of a folder."""
-        await asyncio.get_running_loop().run_in_executor(self._forgetter, self._tell, [notice])
+        if not self._gone.done():
+            await asyncio.get_running_loop().run_in_executor(self._forgetter, self._tell, [notice])
 
     def _tell(self, notices: Sequence[bytes]) -> None:
         for notice in notices:
