@@ -239,7 +239,8 @@ def test_top_follows_the_window(shell: Terminal) -> None:
     shell.type("q")
     shell.expect(PROMPT)
     shell.resize(30, 100)
-    assert shell.run("onnode 3 stty size") == "30 100\n"
+    # The shell may draw its line again when it hears of the new size.
+    assert shell.run("onnode 3 stty size").endswith("30 100\n")
 
 
 def test_python_is_interactive(shell: Terminal) -> None:
