@@ -266,7 +266,7 @@ class Departures:
         """Dump the process, and have the target restore the process; raises CannotMove."""
         dump = departure.dump
         if waiting := await self._connections.close(departure.move, departure.pid):
-            raise Changed(
+            raise CannotMove(
                 f"the process has not accepted {waiting} connections", number=errno.EAGAIN
             )
         dump.prepare = functools.partial(self._inspect_frozen, departure)
