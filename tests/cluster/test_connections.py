@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.common.addresses import CLUSTER_ADDRESS, node_address
-from support.clusters import Cluster, Ssi
+from support.clusters import Cluster, Ssi, set_fault
 from support.talks import ADDRESSES, PROGRAM, ask, read_line, serving, started_for_talks
 
 EACH_ADDRESS = pytest.mark.parametrize("address", ADDRESSES)
@@ -140,7 +140,7 @@ failed = []
 
 def connect():
     try:
-        with socket.create_connection((sys.argv[1], int(sys.argv[2])), 30) as line:
+        with socket.create_connection((sys.argv[1], int(sys.argv[2])), 120) as line:
             line.sendall(b"1\\n")
             assert line.recv(100).startswith(b"1 ")
     except (OSError, AssertionError) as error:
@@ -154,8 +154,9 @@ while failed:
 print("connects", flush=True)
 threads = []
 while not select.select([sys.stdin], [], [], 0.02)[0]:
-    threads.append(threading.Thread(target=connect))
-    threads[-1].start()
+    if threading.active_count() < 100:  # the server's backlog holds 128
+        threads.append(threading.Thread(target=connect))
+        threads[-1].start()
 for thread in threads:
     thread.join()
 print(len(threads))
@@ -277,8 +278,21 @@ def test_nobody_is_refused(trio: Cluster, address: str) -> None:
         assert read_line(client) == "connects"
         for node in ROUND:
             trio.run(2, "migrate", str(node), pid)
-        said, _ = client.communicate(b"\n", timeout=60)
-        assert int(said) > 50
+        said, _ = client.communicate(b"\n", timeout=150)
+        assert client.returncode == 0
+        assert int(said) > len(ROUND)
+
+
+@EACH_ADDRESS
+def test_a_failed_move_resets_no_client_on_the_servers_node(trio: Cluster, address: str) -> None:
+    """A queued handshake must pass the director, which gets the client's later packets."""
+    node = min({1, 2, 3} - {int(trio.nodes()[1]["init_node"])})
+    with serving(trio, node, 7013) as pid:
+        client = trio.start(node, *PYTHON, CONNECTS, address, "7013")
+        assert read_line(client) == "connects"
+        set_fault(trio, node, "departure-begun criu")
+        assert trio.try_run(node, "migrate", str(node % 3 + 1), pid).status == 1
+        client.communicate(b"\n", timeout=150)
         assert client.returncode == 0
 
 

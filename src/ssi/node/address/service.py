@@ -81,7 +81,8 @@ class ClusterAddress:
         self._sockets: Sockets | None = None
         self._looks = asyncio.Event()
         self._leading = asyncio.Lock()
-        """A new director's list of connections may be older than the news of a move."""
+        """A new director's list of connections may be older than the news of a move, and the
+        balancing must not remove a node while the kernel leads a connection there."""
         self._connections = connections
         connections.on_listening = self._looks.set
         ics.serve("address-connections", self._answer_connections)
@@ -168,8 +169,8 @@ class ClusterAddress:
                         await self._take_role(state)
                         if living - state.view.alive:
                             await self._settle_stranded()
+                        self._balance(state)
                     living = state.view.alive
-                    self._balance(state)
                     self._looks.set()  # a target may have told its ports
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
@@ -289,8 +290,8 @@ class ClusterAddress:
         # A UDP socket may be only a client.
         servers = {port for port in ports if port.protocol is Protocol.TCP or port in known}
         await self._wait_listening(servers, node, former)
-        if state := self._cluster.known:
-            self._balance(state)
+        async with self._leading:
+            self._balance(self._cluster.state)
         # Nothing else tells a datagram's sender that the server has moved.
         moved = {port.number for port in ports if port.protocol is Protocol.UDP}
         for served in [*self._served.values()] if moved else ():

@@ -40,12 +40,17 @@ from ssi.node.ics.ics import Ics
 from ssi.node.process.descriptors import find_sharers
 from ssi.node.settings import Settings
 from ssi.node.state.listeners import Port, Protocol
+from ssi.node.tasks import Tasks
 from ssi.node.waiting import wait_until
 
 logger = logging.getLogger(__name__)
 
-ACCEPTED_S = 1.0
-"""A process that is about to move may take so long to accept a pending connection."""
+ACCEPTED_S = 4.0
+"""A process that is about to move may take so long to accept a pending connection. TCP repeats a
+lost step of the handshake after one second, and again after two more."""
+
+READ_S = 1.0
+"""A process that is about to move gets so long to read its datagrams."""
 
 LATE_MS = 10_000
 """Packets that were under way are led on for so long."""
@@ -75,10 +80,13 @@ class Connections:
         self._keep = Keep()
         self._opening = asyncio.Lock()
         """Lets ssid change the ports of only one process at a time."""
+        self._arrivals = Tasks()
+        """The waits for sources that still lead the ports of a process here."""
         self.leftovers = Leftovers(self._packets, cluster, asking, ics)
         self.on_listening: Callable[[], None] = lambda: None
         """Is called when a process that listens has come here, or left."""
         ics.serve("connections-lead", self._answer_lead)
+        ics.serve("connections-opened", self._answer_opened)
 
     @property
     def _node(self) -> int:
@@ -142,20 +150,22 @@ class Connections:
         ports = sorted({one.port for one in its if one.listens})
         if not ports:
             return 0
+        # Of two sources at once, each could take the other for the node that listens from now on.
+        await self._arrivals.wait()
         Moving(ports=ports, pid=pid).save(move)
         async with self._opening:
             self._change({Map.BEGINNING: _mark_ports(ports, KEPT)})
 
-        def is_empty() -> bool:
-            return _count_waiting(pid, ports, *Protocol) == 0
+        def count() -> int:
+            return _count_waiting(pid, ports, Protocol.TCP)
 
+        await wait_until(lambda: not _count_waiting(pid, ports, *Protocol), within_s=READ_S)
         before = math.inf
-        while True:  # a busy server gets more time for as long as its queue shrinks
-            await wait_until(is_empty, within_s=ACCEPTED_S)
-            waiting = _count_waiting(pid, ports, Protocol.TCP)
-            if not 0 < waiting < before:
-                return waiting
+        # A busy server gets more time for as long as its queue shrinks.
+        while 0 < (waiting := count()) < before:
+            await wait_until(lambda: not count(), within_s=ACCEPTED_S)
             before = waiting
+        return waiting
 
     def hold(self, move: str, pid: int) -> None:
         """Keep the packets to and from a frozen process; raises OSError.
@@ -255,6 +265,11 @@ class Connections:
             await self._end(move)
         if its.ports:
             self.on_listening()
+            self._arrivals.spawn(self._wait_opened(move, its.source))
+
+    async def _wait_opened(self, move: str, source: int) -> None:
+        with contextlib.suppress(SsiError):
+            await self._asking.ask(source, "connections-opened", {"move": move})
 
     @_surviving()
     async def refuse(self, move: str) -> None:
@@ -315,6 +330,12 @@ class Connections:
         node = wire.get_int(call.body, "node", 1, MAX_NODE)
         connections = wire.get(call.body, "connections", Sequence[Connection])
         self._change({Map.COMING: {one.coming: mark_of(node) for one in connections}})
+        return {}
+
+    async def _answer_opened(self, call: Call) -> Message:
+        """Answer when this node has released the clients of a process that has moved away."""
+        move = wire.get_text(call.body, "move")
+        await wait_until(lambda: move not in moving.list_moves(), within_s=TAKES_OVER_S)
         return {}
 
     # -- packets ---------------------------------------------------------------------------------

@@ -9,6 +9,7 @@ import fcntl
 import os
 import socket
 import struct
+from collections.abc import Iterable
 
 from ssi.node.waiting import by_own_thread
 
@@ -25,6 +26,29 @@ _NAME = struct.Struct("16sH22x")
 _NUMBER = struct.Struct("16si20x")
 _MTU = 65535
 _MOST = 1 << 17
+_FLAGS, _SYN, _ACK = 13, 0x02, 0x10
+
+
+def drop_repeats(packets: Iterable[bytes]) -> list[bytes]:
+    """Return IP packets without the repeated SYNs of a client.
+
+    A repeat that reaches the server after the connection's end leaves a half-open connection
+    there, which delays the server's next move.
+    """
+    first: dict[bytes | int, bytes] = {}
+    for index, packet in enumerate(packets):
+        first.setdefault(_name_handshake(packet) or index, packet)
+    return list(first.values())
+
+
+def _name_handshake(packet: bytes) -> bytes:
+    """Return the addresses, ports and sequence number of a SYN; empty for another packet."""
+    if packet[0] >> 4 == 6:
+        protocol, addresses, segment = packet[6], packet[8:40], packet[40:]
+    else:
+        protocol, addresses, segment = packet[9], packet[12:20], packet[4 * (packet[0] & 15) :]
+    is_tcp = protocol == socket.IPPROTO_TCP and len(segment) > _FLAGS
+    return addresses + segment[:8] if is_tcp and segment[_FLAGS] & (_SYN | _ACK) == _SYN else b""
 
 
 class Keep:
@@ -66,6 +90,6 @@ class Keep:
         with contextlib.suppress(BlockingIOError):
             while True:
                 kept.append(os.read(self._file, _MOST))
-        for packet in kept:
+        for packet in drop_repeats(kept):
             with contextlib.suppress(OSError):  # as if the network had lost the packet
                 os.write(self._file, packet)

@@ -33,7 +33,7 @@ DROP, ACCEPT = 0, 1
 FIRST = 8
 """The number of a register of 4 bytes; others follow."""
 
-_MARK, _DEVICE, _USER, _FAMILY, _PROTOCOL = 3, 4, 10, 15, 16
+_MARK, _DEVICE, _OUTPUT_DEVICE, _USER, _FAMILY, _PROTOCOL = 3, 4, 5, 10, 15, 16
 _MARK_SIZE = 4
 
 
@@ -134,6 +134,11 @@ def load_protocol(register: int) -> bytes:
 def load_device(register: int) -> bytes:
     """Have a register be the index of the device by which the packet has come."""
     return _express("meta", number(1, register), number(2, _DEVICE))
+
+
+def load_output_device(register: int) -> bytes:
+    """Set a register to the index of the device by which the packet is about to leave."""
+    return _express("meta", number(1, register), number(2, _OUTPUT_DEVICE))
 
 
 def mask(register: int, bits: bytes) -> bytes:

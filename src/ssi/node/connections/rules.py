@@ -85,9 +85,13 @@ def _list_coming() -> Iterator[bytes]:
 
 
 def _list_going() -> Iterator[bytes]:
+    index = struct.pack("=I", socket.if_nametoindex("lo"))
+    stays = nftables.load_output_device(FIRST) + equal(FIRST, index)
     yield nftables.judge_marked(CRIUS, nftables.ACCEPT)
     yield from _mark_by_ends(Map.COMING)
-    yield from _mark_by_port()
+    # Another host may have the same port. And a client of a cluster address must pass the director
+    # first: a released packet would reach this node's server without the director's knowledge.
+    yield from (stays + rule for rule in _mark_by_port())
     yield from _mark_by_ends(Map.GOING)
     yield from _list_last()
 
