@@ -917,3 +917,14 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 		return 0;
 	return next(request, pid, address, data);
 }
+
+/* CRIU's own waits for the first thread would last for ever if the process is killed in the dump. */
+pid_t wait4(pid_t pid, int *status, int options, struct rusage *usage)
+{
+	FIND_NEXT(wait4);
+	if (pid > 0 && options == __WALL && !getenv(MOVE_PLACE) && !await_status(pid)) {
+		errno = ECHILD;
+		return -1;
+	}
+	return next(pid, status, options, usage);
+}

@@ -13,13 +13,14 @@
 #include <sys/syscall.h>
 #include <sys/user.h>
 #include <sys/wait.h>
+#include <time.h>
 
 #include "proc.h"
 
 /* Older headers lack these constants. */
 enum { TRACED_GETSIGMASK = 0x420a, TRACED_SETSIGMASK = 0x420b };
 
-enum { TRACED_STOPS = 64, TRACED_PIECE = 1 << 16 };
+enum { TRACED_STOPS = 64, TRACED_PIECE = 1 << 16, TRACED_STEP_NS = 100000, TRACED_LINE = 256 };
 
 /* More than a red zone. */
 enum { TRACED_BELOW = 1024 };
@@ -107,13 +108,54 @@ static inline void end_calls(const struct traced *traced)
 	(void)ptrace(PTRACE_SETOPTIONS, traced->pid, NULL, PTRACE_O_TRACESYSGOOD);
 }
 
+static inline bool read_word(pid_t pid, const char *name, char *word, size_t size)
+{
+	const int file = open_proc(pid, name, O_RDONLY);
+	ssize_t length;
+
+	if (file < 0)
+		return false;
+	length = read(file, word, size - 1);
+	(void)close(file);
+	word[length > 0 ? length : 0] = 0;
+	return length > 0;
+}
+
+static inline bool is_zombie(pid_t pid)
+{
+	char line[TRACED_LINE];
+	const char *name_end = read_word(pid, "stat", line, sizeof(line)) ? strrchr(line, ')') : NULL;
+
+	return !name_end || !strncmp(name_end, ") Z", 3);
+}
+
+/* Waits until waitpid() has a status of a traced thread; false if no status will come. The kernel
+ * reports the first thread of a killed process only after the other traced threads are reaped. */
+static inline bool await_status(pid_t pid)
+{
+	const struct timespec step = { .tv_nsec = TRACED_STEP_NS };
+	const int options = WEXITED | WNOWAIT | __WALL;
+	siginfo_t info;
+
+	for (bool has_ended = false;; has_ended = is_zombie(pid)) {
+		if (waitid(P_PID, (id_t)pid, &info, options | WNOHANG))
+			return false;
+		if (info.si_pid || has_ended)
+			return info.si_pid;
+		if (!waitid(P_ALL, 0, &info, options) && info.si_pid == pid)
+			return true;
+		/* The status of another thread stays for its own caller. */
+		(void)nanosleep(&step, NULL);
+	}
+}
+
 /* Goes on to the next stop of the process. Other traced threads may end meanwhile: an exec waits
  * until the tracer has reaped the other threads. */
 static inline bool go_on(pid_t traced, int *status, pid_t waited)
 {
 	pid_t pid;
 
-	if (ptrace(PTRACE_SYSCALL, traced, NULL, NULL))
+	if (ptrace(PTRACE_SYSCALL, traced, NULL, NULL) || (waited == traced && !await_status(traced)))
 		return false;
 	do
 		pid = waitpid(waited, status, __WALL);

@@ -17,7 +17,6 @@
 #include <search.h>
 #include <time.h>
 
-#include "move.h"
 #include "traced.h"
 
 /* Among the images, which are where CRIU works: a line for each wait, with its thread, its end by the clock of the
@@ -25,7 +24,7 @@
 #define WAITS "waits.img"
 #define WAIT_LEFT "wait_left_ns"
 
-enum { WAIT_LINE = 256, SECOND = 1000000000, STEP_NS = 100000 };
+enum { WAIT_LINE = 256, SECOND = 1000000000 };
 
 /* The only clock that is the same to all: a ghost may have other clocks than the daemon. */
 static int64_t read_real(void)
@@ -34,19 +33,6 @@ static int64_t read_real(void)
 
 	(void)clock_gettime(CLOCK_REALTIME, &now);
 	return (int64_t)now.tv_sec * SECOND + now.tv_nsec;
-}
-
-static bool read_word(pid_t pid, const char *name, char *word, size_t size)
-{
-	const int file = open_proc(pid, name, O_RDONLY);
-	ssize_t length;
-
-	if (file < 0)
-		return false;
-	length = read(file, word, size - 1);
-	(void)close(file);
-	word[length > 0 ? length : 0] = 0;
-	return length > 0;
 }
 
 /* A thread is about to be interrupted. */
@@ -130,35 +116,13 @@ static bool is_before_call(pid_t pid)
 	return !errno && !memcmp(&word, SYSTEM_CALL, 2);
 }
 
-/* Like go_on, for the first thread of a process. If the process is killed, waitpid() reports that
- * thread only after all other traced threads are reaped, and so would block for ever. */
-static bool step_first(pid_t pid, int *status)
-{
-	const struct timespec step = { .tv_nsec = STEP_NS };
-	char line[WAIT_LINE];
-	const char *name_end;
-	pid_t found;
-
-	if (ptrace(PTRACE_SYSCALL, pid, NULL, NULL))
-		return false;
-	while (!(found = waitpid(pid, status, __WALL | WNOHANG))) {
-		if (!read_word(pid, "stat", line, sizeof(line)) || !(name_end = strrchr(line, ')')) ||
-		    !strncmp(name_end, ") Z", 3))
-			return false;
-		(void)nanosleep(&step, NULL);
-	}
-	return found == pid && WIFSTOPPED(*status);
-}
-
 /* Runs a thread until the entry of its call, before the wait begins. `stopped_by` receives the
  * signal that was to stop the thread. */
 static bool begin_call(pid_t pid, int *stopped_by)
 {
-	const char *place = getenv(MOVE_PLACE);
-	const bool is_first = place && strtol(place, NULL, 10) == pid;
 	int status;
 
-	for (int i = 0; i < TRACED_STOPS && (is_first ? step_first(pid, &status) : go_on(pid, &status, pid)); i++) {
+	for (int i = 0; i < TRACED_STOPS && go_on(pid, &status, pid); i++) {
 		if (WSTOPSIG(status) == (SIGTRAP | 0x80))
 			return true;
 		/* Only SIGSTOP is not blocked. */

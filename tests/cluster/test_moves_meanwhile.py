@@ -10,6 +10,7 @@ import pytest
 from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
 from support.clusters import run_in_ramdisk
+from support.marks import slowly
 
 pytestmark = pytest.mark.reuses
 
@@ -48,6 +49,11 @@ def test_a_move(trio, case, point, outcome):
         assert run_in_ramdisk(trio, 1, PAUSE.format(point)).status == 0
     said = trio.python(1, PROGRAM, *case.split())
     assert re.fullmatch(outcome, said.strip()), repr(said)
+
+
+@pytest.mark.parametrize("caller", ["criu", *slowly("plugin")])
+def test_a_threaded_process_is_killed_during_its_dump(trio, caller):
+    assert trio.python(1, PROGRAM, "killed_in_dump", caller) == "has ended\n"
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import ctypes
 import os
 import resource
 import select
+import signal
 import socket
 import struct
 import subprocess
@@ -253,6 +254,35 @@ def killed_at_arrival():
     # CRIU is still releasing the threads when `migrate` returns.
     subprocess.run(["sh", "-c", f"migrate 1 {child.pid} && kill -9 {child.pid}"], check=True)
     wait_until(lambda: os.waitpid(child.pid, os.WNOHANG)[0])
+    print("has ended")
+
+
+def killed_in_dump(caller):
+    """Kill a threaded process while CRIU, or the plugin, waits for the first thread."""
+
+    def steps():
+        # The plugin makes a large process fork the keeper of its memory.
+        memory = b"x" * (16 << 20) * (caller == "plugin")
+        threading.Thread(target=time.sleep, args=(1000,)).start()
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+        yield len(memory)
+
+    def is_awaited():
+        if caller == "plugin" and not os.pread(children, 9, 0):
+            return False
+        text = os.pread(status, 999, 0)
+        return b"State:\tR" in text and b"TracerPid:\t0" not in text
+
+    child = Child(steps())
+    task = f"/run/ssi/proc/{child.pid}/task/{child.pid}"
+    status, children = (os.open(f"{task}/{name}", os.O_RDONLY) for name in ("status", "children"))
+    with subprocess.Popen(["migrate", "2", str(child.pid)], stderr=subprocess.DEVNULL) as move:
+        # The loop must interrupt the first thread, which runs only for moments.
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+        while not is_awaited() and move.poll() is None:
+            time.sleep(0.0001)
+        os.kill(child.pid, signal.SIGKILL)
+        wait_until(lambda: os.waitpid(child.pid, os.WNOHANG)[0])
     print("has ended")
 
 
