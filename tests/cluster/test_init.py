@@ -123,7 +123,7 @@ def test_the_next_init_node_takes_over(trio: Cluster) -> None:
 
 
 def test_a_moved_entry_ends_before_the_next_init_node_starts_it(trio: Cluster) -> None:
-    add_entries(trio, f"sv:3:respawn:{SERVICE} a </dev/null >/dev/null 2>&1")
+    add_entries(trio, f"sv:3:respawn:{SERVICE} a")
     first = init_node(trio)
     heir, third = sorted({1, 2, 3} - {first})
     wait_until(lambda: services(trio) == [(first, "a")], "the service runs")

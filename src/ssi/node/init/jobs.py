@@ -7,16 +7,19 @@ import asyncio
 import contextlib
 import ctypes
 import dataclasses
+import functools
+import io
 import logging
 import os
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from ssi.node.cluster import Cluster
 from ssi.node.launcher import Launcher, Program
 from ssi.node.marks import Mark, make_limits
 from ssi.node.root import SYSROOT
 from ssi.node.state.inittab import Entry
+from ssi.node.waiting import by_own_thread
 
 logger = logging.getLogger(__name__)
 
@@ -29,20 +32,18 @@ CONSOLE = "/dev/console"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-@contextlib.contextmanager
-def _open_standard() -> Iterator[list[int]]:
-    """Descriptors 0 to 2 of a job: nothing to read, and the console."""
-    null = os.open("/dev/null", os.O_RDONLY | os.O_CLOEXEC)
+def _open_device(path: str, flags: int) -> int:
+    return os.open(path, flags & ~(os.O_CREAT | os.O_TRUNC) | os.O_NOCTTY)
+
+
+def _open_standard(root: str) -> tuple[io.FileIO, io.FileIO]:
+    """Return a job's input and output below `root`: nothing to read, and the console."""
     try:
-        console = os.open(CONSOLE, os.O_WRONLY | os.O_NOCTTY | os.O_CLOEXEC)
+        console = io.FileIO(root + CONSOLE, "w", opener=_open_device)
     except OSError as error:
         logger.warning("%s: %s", CONSOLE, error)
-        console = os.open("/dev/null", os.O_WRONLY | os.O_CLOEXEC)
-    try:
-        yield [null, console, console]
-    finally:
-        os.close(null)
-        os.close(console)
+        console = io.FileIO(root + os.devnull, "w", opener=_open_device)
+    return io.FileIO(root + os.devnull), console
 
 
 def _sync_root() -> None:
@@ -123,11 +124,16 @@ class Jobs:
 
     async def _start(self, key: str, program: Program, mark: Mark | None) -> int:
         while True:
+            await self._launcher.wait_connected()
             try:
                 if mark:
                     limits = make_limits(self._launcher.pid, mark)
                     program = dataclasses.replace(program, limits=limits)
-                with _open_standard() as standard:
+                # A process that has files of the ramdisk's mounts cannot move.
+                root = f"/proc/{self._launcher.pid}/root"
+                null, console = await by_own_thread(functools.partial(_open_standard, root))
+                with null, console:
+                    standard = [null.fileno(), console.fileno(), console.fileno()]
                     return await self._launcher.start(key, program, standard)
             except OSError as error:  # no memory, too many processes: a temporary error
                 logger.warning("job %s: %s", key, error)
