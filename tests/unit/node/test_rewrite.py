@@ -7,6 +7,8 @@ import errno
 import struct
 from pathlib import Path
 
+import pytest
+
 from ssi.node.migration import rewrite
 from ssi.node.migration.images import COMMON_MAGIC, Fields, Image
 from ssi.node.migration.rewrite import FileType
@@ -119,7 +121,17 @@ def test_what_only_the_freeze_has_interrupted_begins_again(tmp_path: Path) -> No
     assert found == [(READ, NO_CALL, 0x1000), (interrupted, MMAP, 0x1002), (5, READ, 0x1002)]
 
 
-def test_a_leader_of_its_own(tmp_path: Path) -> None:
-    write(tmp_path / "pstree.img", message(_1=40, _2=0, _3=38, _4=37, _5=40))
-    rewrite.lead_session(tmp_path)
-    assert read(tmp_path / "pstree.img") == [message(_1=40, _2=0, _3=40, _4=40, _5=40).dump()]
+@pytest.mark.parametrize(
+    ("source", "place", "result"),
+    [
+        ((38, 37), (40, 40), (40, 40)),
+        ((38, 37), (38, 38), (38, 38)),
+        ((40, 37), (38, 37), (40, 37)),
+        ((40, 40), (38, 37), (40, 40)),
+        ((40, 40), (40, 37), (40, 37)),
+    ],
+)
+def test_group_and_session_fit_the_place(tmp_path, source, place, result):
+    write(tmp_path / "pstree.img", message(_1=40, _3=source[0], _4=source[1]))
+    rewrite.take_place(tmp_path, *place)
+    assert read(tmp_path / "pstree.img") == [message(_1=40, _3=result[0], _4=result[1]).dump()]

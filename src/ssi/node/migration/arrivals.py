@@ -41,6 +41,7 @@ from ssi.node.process.descriptors import open_on_root
 from ssi.node.process.device import Device
 from ssi.node.process.family import Family
 from ssi.node.process.ghost import Kind
+from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.standins import StandIn
 from ssi.node.relay.relays import Relays
 from ssi.node.relay.saved import path_of
@@ -266,13 +267,16 @@ class Arrivals:
         parents = [wishes.parent, *wishes.ancestors]
         session = wishes.parent if leads else wishes.session
         above = await self._bodies.place(body, parents, session, group)
-        if above is None:
-            rewrite.lead_session(arrival.folder)
-        program = dataclasses.replace(
-            arrival.program, session=leads or above is None,
-            group=LEADS if above is None else group,
-        )  # fmt: skip
-        return program, above
+        if leads or above is None:
+            rewrite.take_place(arrival.folder, wishes.pid, wishes.pid)
+            return dataclasses.replace(arrival.program, session=True, group=LEADS), above
+        if group != LEADS and session_of(above.pid) != session:
+            # A stand-in keeps the session for which it was made, and the group is not there.
+            group = group_of(above.pid)
+        rewrite.take_place(
+            arrival.folder, wishes.pid if group == LEADS else group, session_of(above.pid)
+        )
+        return dataclasses.replace(arrival.program, session=False, group=group), above
 
     # -- the end of an arrival ------------------------------------------------------------------
 

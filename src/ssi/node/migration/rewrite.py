@@ -20,7 +20,7 @@ from pathlib import Path
 from ssi.node.migration import waits
 from ssi.node.migration.clocks import SECOND, Clocks, read_clocks
 from ssi.node.migration.images import Fields, Image, edit
-from ssi.node.smallfiles import read_text, write_bytes
+from ssi.node.smallfiles import write_bytes
 
 _TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
 _SECCOMP = 11, 12
@@ -40,8 +40,8 @@ _PID, _GROUP, _SESSION = 1, 3, 4
 _CLD_EXITED, _CLD_KILLED = 1, 2
 _SIGINFO, _SIGINFO_SIZE = struct.Struct("=iii4xiIi"), 128
 
-_RANGE = re.compile(r"([0-9a-f]+)-([0-9a-f]+) ")
-_FLAGS, _WIPED = "VmFlags:", " wf"
+_RANGE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) ")
+_FLAGS, _WIPED = b"VmFlags:", b" wf"
 _MAPPINGS, _START, _ADVICE = 14, 1, 9
 _WIPE_ON_FORK = 1 << 18
 
@@ -254,11 +254,13 @@ def note_advice(pid: int, folder: Path) -> None:
 
 def _find_wiped(pid: int) -> Iterator[int]:
     start = 0
-    for line in read_text(f"/proc/{pid}/smaps").splitlines():
-        if found := _RANGE.match(line):
-            start = int(found[1], 16)
-        elif line.startswith(_FLAGS) and _WIPED in line:
-            yield start
+    # Line by line: the file has a kilobyte for each mapping.
+    with Path(f"/proc/{pid}/smaps").open("rb") as lines:
+        for line in lines:
+            if found := _RANGE.match(line):
+                start = int(found[1], 16)
+            elif line.startswith(_FLAGS) and _WIPED in line:
+                yield start
 
 
 def set_clocks(folder: Path, clocks: Clocks) -> None:
@@ -270,10 +272,17 @@ def set_clocks(folder: Path, clocks: Clocks) -> None:
             entry.set(field, Fields.of({1: nanoseconds // SECOND, 2: nanoseconds % SECOND}))
 
 
-def lead_session(folder: Path) -> None:
-    """Make the process lead its own session and group: the target has no others to join."""
+def take_place(folder: Path, group: int, session: int) -> None:
+    """Fit the images to the group and session of the task that is to become the process.
+
+    These may differ from the source's, as an orphan gets its own session on another node. CRIU can
+    make the task a leader, but refuses most other differences.
+    """
     for entry in edit(folder, "pstree.img"):
-        join(entry, entry.number(_PID), entry.number(_PID))
+        pid = entry.number(_PID)
+        # setsid() fails for a group's leader.
+        if entry.number(_SESSION) != pid or group == pid:
+            join(entry, pid if entry.number(_GROUP) == pid else group, session)
 
 
 def join(entry: Fields, group: int, session: int) -> None:

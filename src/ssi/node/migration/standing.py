@@ -31,6 +31,7 @@ from ssi.node.process.caller import read_caller
 from ssi.node.process.exits import read_zombie
 from ssi.node.process.family import list_children
 from ssi.node.process.ghost import Ghost, Kind, is_stopped
+from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.places import Places
 from ssi.node.process.standins import StandIn
 from ssi.node.relay.saved import pass_descriptors
@@ -67,6 +68,7 @@ class Standing:
             raise criu.CannotMove("its ghost has been killed") from error
         if lost:
             raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
+        rewrite.take_place(arrival.folder, group_of(ghost.pid), session_of(ghost.pid))
         was, was_stopped = ghost.again(), is_stopped(ghost.pid)
         arrival.stood = Stood(was)
         stander = Watched(ghost.pid)
@@ -135,10 +137,6 @@ class Standing:
         """Turn a stand-in into the held process, or back on failure; raises CannotMove."""
         pid, wishes = arrival.pid, arrival.wishes
         group, session = wishes.group, wishes.session
-        standing = self._places.stand_ins.find(pid)
-        if standing and standing.above is None and session != pid:
-            # The stand-in leads a session, whichever the process had.
-            rewrite.lead_session(arrival.folder)
         try:
             place = await self._places.stand_ins.give_place(pid, group, session)
         except (OSError, SsiError) as error:
@@ -151,7 +149,8 @@ class Standing:
         arrival.give_up()
         stand_in = place[0]
         arrival.stood = Stood(stand_in=stand_in)
-        joins = stand_in.above and group != pid
+        joins = stand_in.above and group != pid and session_of(pid) == session
+        rewrite.take_place(arrival.folder, group if joins else group_of(pid), session_of(pid))
         program = dataclasses.replace(
             arrival.program, pid=0, session=False, group=group if joins else STAYS,
             blocked=CHILD_SIGNAL,
