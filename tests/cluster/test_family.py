@@ -107,6 +107,50 @@ def test_children_move_as_well(trio: Cluster, parent: Parent) -> None:
     assert parent.ask("poll") == ["none"]
 
 
+TREE = """\
+import os, signal
+os.setpgid(0, 0)
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+for level in range(3):
+    os.write(1, b"%d\\n" % os.getpid())
+    if child := level < 2 and os.fork():
+        break
+signal.sigwait({signal.SIGUSR1})
+status = os.waitpid(child, 0)[1] if child else 7 << 8
+os.write(1, b"%d\\n" % status)
+os._exit(7)
+"""
+"""A parent, a child and a grandchild; at SIGUSR1 each prints its child's status and exits."""
+
+
+@pytest.mark.parametrize(
+    ("start", "steps"),
+    [
+        ('python3 -c "$0"; :', "C3 G2 G. P2 C. P."),
+        ('python3 -c "$0"; :', "G. P2 C2 P3 C1 C. P."),
+        ('python3 -c "$0"; :', "C2 G2 C3 P2 G. C. P."),
+        ('python3 -c "$0"; :', "P2 C2 G2 C3 P3 G. C. P."),
+        ('python3 -c "$0" &', "G. P2 C2 C. P1 P."),
+    ],
+    ids=["to a stand-in", "from a remnant", "to a remnant", "from a placeholder", "orphans"],
+)
+def test_a_tree_moves_and_ends(trio: Cluster, start: str, steps: str) -> None:
+    """A step moves a process to a node, or ends the process."""
+    with trio.start(1, "sh", "-c", f"({start}) | cat", TREE) as shell:
+        assert shell.stdout
+        pids = {name: shell.stdout.readline().decode().strip() for name in "PCG"}
+        try:
+            for name, node in map(tuple, steps.split()):
+                if node == ".":
+                    trio.run(1, "kill", "-USR1", pids[name])
+                    assert shell.stdout.readline() == b"%d\n" % (7 << 8)
+                else:
+                    move(trio, pids[name], int(node))
+        finally:
+            trio.try_run(1, "kill", "-KILL", *pids.values())
+    check_empty(trio)
+
+
 FAILURES = [
     (2, "arrival-called criu"), (2, "arrival-restoring"),
     (2, "arrival-ready criu"), (2, "arrival-ended criu"),

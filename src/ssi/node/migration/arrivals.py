@@ -186,26 +186,33 @@ class Arrivals:
             # CRIU looks at the process in /proc.
             self._places.arriving.add(pid)
             await self._places.tell_move(pid)
-            try:
-                away = await self._family.expect(pid, wishes.children, arrival.folder)
-            except OSError as error:
-                raise criu.CannotMove(error.strerror or "its children have no place") from error
-            highest = max(rewrite.find_highest(arrival.folder), *(child.pid for child in away), 0)
-            # Threads and children of the process may have PIDs of any node.
-            with any_pid(self._places.node, highest):
-                if ghost := self._ghosts.find(pid):
-                    await self._standing.restore(arrival, ghost)
-                elif wishes.home == self._places.node:
-                    raise criu.CannotMove("its ghost has been killed")
-                elif not await self._places.stand_ins.make_room(pid):
-                    await self._standing.restore_for_stand_in(arrival)
-                else:
-                    await self._restore(arrival)
+            # A stand-in would reap a child that ends after the placeholders are chosen.
+            async with self._standing.holding_children(arrival):
+                await self._restore_with_children(arrival)
             arrival.save()
             faults.hit("arrival-ready", arrival.criu_pid)
         except BaseException:
             await self._end(arrival, goes_on=False)
             raise
+
+    async def _restore_with_children(self, arrival: Arrival) -> None:
+        """Restore and hold the process in the place that this node has; raises CannotMove."""
+        pid, wishes = arrival.pid, arrival.wishes
+        try:
+            away = await self._family.expect(pid, wishes.children, arrival.folder)
+        except OSError as error:
+            raise criu.CannotMove(error.strerror or "its children have no place") from error
+        highest = max(rewrite.find_highest(arrival.folder), *(child.pid for child in away), 0)
+        # Threads and children of the process may have PIDs of any node.
+        with any_pid(self._places.node, highest):
+            if ghost := self._ghosts.find(pid):
+                await self._standing.restore(arrival, ghost)
+            elif wishes.home == self._places.node:
+                raise criu.CannotMove("its ghost has been killed")
+            elif not await self._places.stand_ins.make_room(pid):
+                await self._standing.restore_for_stand_in(arrival)
+            else:
+                await self._restore(arrival)
 
     async def _receive(self, call: Call, folder: Path) -> Wishes:
         """Receive images and pages into a folder; return the source's wishes."""

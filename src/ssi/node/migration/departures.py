@@ -78,6 +78,7 @@ class Departures:
         """Requested moves: a caller that repeats a request has missed the answer."""
         self._pass_on = foreign.pass_on(self._answer_move)
         self._tasks = Tasks()
+        ics.serve("child-left", self._hear_child_left)
         ics.serve("depart-end", self._answer_depart_end)
         ics.serve("depart-runs", self._hear_runs)
         ics.serve("move", self._answer_once)
@@ -345,7 +346,16 @@ class Departures:
             self._dumps.forget(departure.dump)
             self._end(departure)
 
-    # -- calls from the target -------------------------------------------------------------------
+    # -- calls from other nodes ------------------------------------------------------------------
+
+    async def _hear_child_left(self, call: Call) -> Message:
+        """Note a child's new place once its parent rests: a move has its own list of children."""
+        parent, pid = (wire.get_int(call.body, key, 1, MAX_PID) for key in ("parent", "pid"))
+        await self._ready.wait()
+        while moving := [one for one in self._all.values() if one.pid == parent]:
+            await moving[0].wait(Stage.STAYED)
+        self._family.hear_left(parent, pid, wire.get_int(call.body, "home", 1, MAX_NODE))
+        return {}
 
     async def _answer_depart_end(self, call: Call) -> Message:
         """Tell whether a process goes on at the target, once the departure is over."""

@@ -199,6 +199,8 @@ class Handover:
         try:
             if body:
                 await departure.dump.hold()
+                if plan.kind != Kind.PLACEHOLDER:
+                    await self._family.pass_home(departure.pid, body.home)
                 await self._tell_home(departure, body)
             # Once the ghost has been told there is no way back.
             if (departure.goes_home or not body) and not self._asking.is_alive(target):

@@ -55,6 +55,23 @@ class Standing:
         self._pagers = pagers
         self._locks = locks
 
+    @contextlib.asynccontextmanager
+    async def holding_children(self, arrival: Arrival) -> AsyncIterator[None]:
+        """Hold the process's children here, and queue a SIGCHLD for zombies; raises CannotMove."""
+        stand_ins = self._places.stand_ins
+        children = [pid for pid in list_children(arrival.pid) if pid not in stand_ins]
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(holding(children))
+            except TimeoutError as error:
+                raise criu.CannotMove("a child of the process cannot be interrupted") from error
+            for child in children:
+                with contextlib.suppress(ProcessLookupError):
+                    if (status := read_zombie(child)) is not None:
+                        user = read_caller(child).uids[0]
+                        rewrite.add_child_signal(arrival.folder, child, user, status)
+            yield
+
     # -- a ghost, a remnant or a placeholder -----------------------------------------------------
 
     async def restore(self, arrival: Arrival, ghost: Ghost) -> None:
@@ -77,17 +94,16 @@ class Standing:
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
             if not ghost.held:
                 _duplicate(arrival.stood, wishes.files, ghost, stander)
-            async with _holding_children(arrival):
-                arrival.give_up()
-                if ghost.kind != Kind.GHOST:
-                    arrival.body = self._bodies.expect_in_place(
-                        wishes.ghost, wishes.home, wishes.tty, ghost.pid, pinned=wishes.pinned
-                    )
-                if was_stopped and not _arrives_stopped(arrival):
-                    self._ghosts.resume([ghost.pid])
-                await self._ghosts.send_home(ghost, arrival.move)
-                faults.hit("arrival-called", ghost.pid)
-                await arrival.wait_ready(stander.ended.wait(), self._locks)
+            arrival.give_up()
+            if ghost.kind != Kind.GHOST:
+                arrival.body = self._bodies.expect_in_place(
+                    wishes.ghost, wishes.home, wishes.tty, ghost.pid, pinned=wishes.pinned
+                )
+            if was_stopped and not _arrives_stopped(arrival):
+                self._ghosts.resume([ghost.pid])
+            await self._ghosts.send_home(ghost, arrival.move)
+            faults.hit("arrival-called", ghost.pid)
+            await arrival.wait_ready(stander.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
             if arrival.stage == Stage.BACK:
@@ -157,10 +173,9 @@ class Standing:
         )  # fmt: skip
         stander = Watched(pid)
         try:
-            async with _holding_children(arrival):
-                with criu.opened(arrival.folder) as (fds, numbers):
-                    await stand_in.client.become(program, fds, numbers)
-                await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
+            with criu.opened(arrival.folder) as (fds, numbers):
+                await stand_in.client.become(program, fds, numbers)
+            await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
             if arrival.stage == Stage.BACK:
@@ -193,18 +208,6 @@ async def _await_failure(arrival: Arrival, stander: Watched) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(BACK_S):
                 await wait_first([arrival.wait(Stage.BACK), stander.ended.wait()])
-
-
-@contextlib.asynccontextmanager
-async def _holding_children(arrival: Arrival) -> AsyncIterator[None]:
-    """Hold the local children of the process; queue a SIGCHLD for children that are zombies."""
-    children = list_children(arrival.pid)
-    async with holding(children):
-        for child in children:
-            if (status := read_zombie(child)) is not None:
-                user = read_caller(child).uids[0]
-                rewrite.add_child_signal(arrival.folder, child, user, status)
-        yield
 
 
 def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Watched) -> None:

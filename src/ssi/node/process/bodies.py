@@ -327,9 +327,9 @@ class Bodies:
         self._start_reporter(body)
 
     def _leave_stand_in(self, parent: int) -> None:
-        """Watch the bodies whose parent is no longer a stand-in."""
-        for other in self.all:
-            if other.parent == parent:
+        """Watch the bodies and remnants whose parent is no longer a stand-in."""
+        for other in self._by_id.values():
+            if other.parent == parent and (other.runs or other.phase is Phase.REMNANT):
                 other.parent = 0
                 self._tasks.spawn(self._watch(other))
                 self.save(other)

@@ -27,6 +27,7 @@ from ssi.node.asking import Asking
 from ssi.node.ics.answering import Call
 from ssi.node.ics.ics import Ics
 from ssi.node.launcher import wait_freed
+from ssi.node.pids import origin_of
 from ssi.node.process import exits
 from ssi.node.process.caller import MAX_PID, Pid, Uid, read_caller
 from ssi.node.process.ghost import Ghost, Kind
@@ -34,6 +35,7 @@ from ssi.node.process.ghosts import CONTINUED
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.orders import Order, pack_order
 from ssi.node.process.places import Places
+from ssi.node.processes import is_ending
 from ssi.node.smallfiles import read_text, write_bytes
 from ssi.node.tasks import Tasks
 
@@ -87,9 +89,17 @@ class Family:
     async def tell_moved(self, parent: int, children: Collection[Child], node: int) -> None:
         """Tell the parent's ghost and remnants on other nodes the target of its move."""
         words = {"pid": parent, "node": node}
-        for other in sorted({child.node for child in children} - {self.places.node}):
+        for other in self._list_above(*((child.pid, child.node) for child in children)):
             with contextlib.suppress(NodeLost):
                 await self.asking.ask(other, "family-moved", words)
+
+    def _list_above(self, *children: tuple[int, int]) -> list[int]:
+        """Return the other nodes that report on children, each given by its PID and its node.
+
+        A child that has moved also has a ghost at home, below the parent's ghost or remnant.
+        """
+        nodes = {one for pid, node in children for one in (node, origin_of(pid))}
+        return sorted(nodes - {0, self.places.node})
 
     def follow(self, parent: int, children: Collection[Child]) -> None:
         """Report the children of a moved parent that have ended here unseen."""
@@ -104,27 +114,71 @@ class Family:
             self.hear_child(ghost, pid, 0)
 
     def leave(self, parent: int) -> None:
-        """Kill the placeholders of a parent that has left."""
+        """Give up the placeholders of a parent that has left."""
         remnant = self._ghosts.find(parent)
         for ghost in self._ghosts.list_placeholders(parent):
             if remnant:
                 remnant.dropped.add(ghost.pid)
                 self._ghosts.save(remnant)
+            self._retire(ghost)
+
+    def _retire(self, ghost: Ghost) -> None:
+        """Kill a placeholder, unless the placeholder is also the remnant of a body."""
+        if ghost.over or not _keeps_anything(ghost):
             self._ghosts.kill(ghost)
+        else:
+            ghost.kind, ghost.parent, ghost.below = Kind.REMNANT, 0, 0
+            self._ghosts.save(ghost)
+
+    # -- a child that leaves its parent's ghost or remnant ---------------------------------------
+
+    async def pass_home(self, pid: int, home: int) -> None:
+        """Leave the reports on a body to its home: the body's end here is not the child's end."""
+        ghost, told = self._ghosts.find(parent_of(pid)), 0
+        if ghost is None or not home:
+            return
+        # The parent may move while its node is asked.
+        while told != ghost.node:
+            told = ghost.node
+            with contextlib.suppress(NodeLost):
+                await self.asking.ask(
+                    told, "child-left", {"parent": ghost.pid, "pid": pid, "home": home}
+                )
+        if self._ghosts.find(ghost.pid) is ghost:
+            ghost.children.pop(pid, None)
+            ghost.dropped.add(pid)
+            self._ghosts.save(ghost)
+
+    def hear_left(self, parent: int, pid: int, home: int) -> None:
+        """Note that a child's home reports on the child from now on."""
+        ghost = self._ghosts.find(pid)
+        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.parent == parent:
+            ghost.below = home
+            if not _keeps_anything(ghost):
+                ghost.node = home
+            self._ghosts.save(ghost)
 
     # -- a parent that comes ---------------------------------------------------------------------
 
     async def expect(self, parent: int, children: Sequence[Child], folder: Path) -> list[Child]:
         """Write the file from which CRIU creates placeholders; return the absent children.
 
-        Raises OSError if another process here has the PID of such a child.
+        The parent's children here must be held. Raises OSError if another process here has the PID
+        of an absent child.
         """
-        away = []
+        away, here = [], []
         for child in children:
-            # A child that arrived earlier may already be below the parent's stand-in.
-            if child.node == self.places.node or parent_of(child.pid) == parent:
+            if child.node == self.places.node:
                 continue
-            await self.places.stand_ins.make_room(child.pid)
+            if not await self.places.stand_ins.make_room(child.pid):
+                raise FileExistsError(
+                    errno.EEXIST, f"others of its session are on node{self.places.node}"
+                )
+            # An earlier arrival may be below the parent's stand-in, which reaps a zombie.
+            is_reaped = parent in self.places.stand_ins and is_ending(child.pid)
+            if parent_of(child.pid) == parent and not is_reaped:
+                here.append(child)
+                continue
             # The process that stood for the child may have been killed just now.
             if Path(f"/proc/{child.pid}").exists() and not await wait_freed(child.pid):
                 raise FileExistsError(
@@ -134,6 +188,11 @@ class Family:
                 )
             away.append(child)
         self._settled[parent] = asyncio.Event()
+        for child in here:
+            if (ghost := self._ghosts.find(child.pid)) and ghost.kind == Kind.REMNANT:
+                # The child has moved on, and the parent is going to wait for this remnant.
+                ghost.kind, ghost.parent, ghost.below = Kind.PLACEHOLDER, parent, child.node
+                self._ghosts.save(ghost)
         for child in away:
             self._ghosts.place(child.pid, child.node, parent)
         lines = (
@@ -236,14 +295,8 @@ class Family:
         with contextlib.suppress(NodeLost):
             words = {"parent": ghost.parent, "pid": ghost.pid}
             await self.asking.ask(ghost.below, "child-orphan", words)
-        if self._ghosts.find(ghost.pid) is not ghost:
-            return
-        if list_children(ghost.pid) or not ghost.users.gone:
-            # The placeholder is also the remnant of a body that has moved on.
-            ghost.kind, ghost.parent, ghost.below = Kind.REMNANT, 0, 0
-            self._ghosts.save(ghost)
-            return
-        self._ghosts.kill(ghost)
+        if self._ghosts.find(ghost.pid) is ghost:
+            self._retire(ghost)
 
     def hear_end(self, ghost: Ghost) -> None:
         """A remnant or a placeholder has ended."""
@@ -255,7 +308,8 @@ class Family:
     async def _await_reaped(self, ghost: Ghost) -> None:
         await exits.wait_reaped(ghost.pid)
         if self._ghosts.find(ghost.pid) is ghost:
-            await self._tell_reaped(ghost.below, ghost.parent, ghost.pid)
+            for node in self._list_above((ghost.pid, ghost.below)):
+                await self._tell_reaped(node, ghost.parent, ghost.pid)
             self._ghosts.forget(ghost)
 
     async def tell_lost(self, parent: int, node: int) -> None:
@@ -277,6 +331,11 @@ def list_children(parent: int) -> list[int]:
         with contextlib.suppress(OSError):
             found += map(int, read_text(path).split())
     return found
+
+
+def _keeps_anything(ghost: Ghost) -> bool:
+    """Tell whether a placeholder also has children or descriptors of a body that has moved on."""
+    return not ghost.users.gone or bool(list_children(ghost.pid))
 
 
 def _is_final(status: int) -> bool:

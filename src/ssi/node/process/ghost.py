@@ -72,7 +72,7 @@ class Ghost:
     children: dict[int, int] = dataclasses.field(default_factory=dict)
     """The wait statuses of children here of which the process is to hear."""
     dropped: set[int] = dataclasses.field(default_factory=set)
-    """Removed placeholders, whose end ssid must not report."""
+    """Removed placeholders and bodies that have moved on, whose end ssid must not report."""
     stops: bool = False
     """ssid has ordered the ghost to stop, as the body has."""
     over: bool = False

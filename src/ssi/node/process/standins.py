@@ -330,9 +330,10 @@ class StandIns:
         return await self._in_turn(self._make_room(pid))
 
     async def _make_room(self, pid: int) -> bool:
-        one = self._all.get(pid)
-        if one and not one.users:
-            await self._end(one)
+        if one := self._all.get(pid):
+            await self._end_unused_below(one)
+            if not one.users:
+                await self._end(one)
         return pid not in self._all
 
     async def give_place(self, pid: int, group: int, session: int) -> tuple[StandIn, str] | None:
