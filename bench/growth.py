@@ -13,14 +13,12 @@ import argparse
 import os
 import statistics
 import sys
-import tempfile
 from pathlib import Path
 
 sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
 
-from bench.setting import count_rounds, median_ratio, print_row, running
+from bench.setting import count_rounds, install, median_ratio, print_row, running
 
-from ssi.host import native
 from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
 
 USUAL = {"mappings": 1000, "descriptors": 200, "polled": 100, "threads": 50}
@@ -53,15 +51,6 @@ echo 5 >/proc/$daemon/clear_refs
 """
 
 
-def install(cluster: Cluster) -> None:
-    """Put the program on the root."""
-    with tempfile.TemporaryDirectory() as directory:
-        program = Path(directory) / "growth"
-        native.compile_program(Path(__file__).with_name("growth.c"), program, ["-static"])
-        script = f"cat >{PROGRAM} && chmod 755 {PROGRAM}"
-        cluster.run(1, "sh", "-c", script, given=program.read_bytes())
-
-
 def look(cluster: Cluster) -> list[int]:
     """Return the sums of LOOK's figures on both nodes."""
     both = (map(int, run_in_ramdisk(cluster, node, LOOK).out.split()) for node in (1, 2))
@@ -86,7 +75,7 @@ def main() -> int:
         (kind, USUAL[kind] * factor): [] for kind in args.kind or USUAL for factor in (1, FACTOR)
     }
     with running(2, "-m", "768") as cluster:
-        install(cluster)
+        install(cluster, Path(__file__).with_suffix(".c"), PROGRAM)
         # CRIU probes a kernel's features only at the first move.
         measure(cluster, "threads", 0)
         for _ in count_rounds(args.rounds):

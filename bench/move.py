@@ -17,14 +17,12 @@ import os
 import re
 import statistics
 import sys
-import tempfile
 from pathlib import Path
 
 sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
 
-from bench.setting import median_ratio, print_row, running, say
+from bench.setting import install, median_ratio, print_row, running, say
 
-from ssi.host import native
 from ssi.node.migration import criu
 from ssi.node.root import USERLAND
 from support.clusters import Cluster
@@ -150,15 +148,6 @@ def in_ramdisk(cluster: Cluster, script: str, argument: object) -> str:
     return cluster.ssi(*words, json.dumps(argument))
 
 
-def install(cluster: Cluster) -> None:
-    """Put the program on the root."""
-    with tempfile.TemporaryDirectory() as folder:
-        program = Path(folder) / "move"
-        native.compile_program(Path(__file__).with_name("move.c"), program, ["-static"])
-        script = f"cat >{PROGRAM} && chmod 755 {PROGRAM}"
-        cluster.run(1, "sh", "-c", script, given=program.read_bytes())
-
-
 def start(cluster: Cluster, mib: int, name: str) -> tuple[int, str]:
     """Start the program on node 1; return its PID and its report file."""
     told = f"/var/tmp/{name}-{mib}"
@@ -227,7 +216,7 @@ def main() -> int:
     sizes = (*SIZES, 1024) if args.huge else SIZES
     found: dict[int, Figures] = {mib: {} for mib in sizes}
     with running(2, "-m", "3072" if args.huge else "768") as cluster:
-        install(cluster)
+        install(cluster, Path(__file__).with_suffix(".c"), PROGRAM)
         receiver = cluster.start_python(2, RECEIVE, str(COPIED_MIB))
         assert receiver.stdout
         receiver.stdout.readline()

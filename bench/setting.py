@@ -11,12 +11,14 @@ import os
 import signal
 import statistics
 import sys
+import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 sys.path.insert(1, os.fspath(Path(__file__).resolve().parents[1] / "src"))
 sys.path.insert(2, os.fspath(Path(__file__).resolve().parents[1] / "tests"))
 
+from ssi.host import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.paths import TOP
@@ -60,6 +62,15 @@ def running(count: int, *words: str) -> Iterator[Cluster]:
             yield cluster
     finally:
         person.settle()
+
+
+def install(cluster: Cluster, source: Path, path: str) -> None:
+    """Compile a C program, and put the program at `path` on the root."""
+    with tempfile.TemporaryDirectory() as directory:
+        program = Path(directory) / source.stem
+        native.compile_program(source, program, ["-static"])
+        script = f"cat >{path} && chmod 755 {path}"
+        cluster.run(1, "sh", "-c", script, given=program.read_bytes())
 
 
 def place_of(cluster: Cluster) -> ClusterPlace:
