@@ -3,8 +3,9 @@
 """A move's cost for a process with ten times the usual mappings, descriptors or threads.
 
 The bench moves a process to node 2 and home. The figures are the time of both moves, the CPU time
-of both ssids, and the growth of their peak memory. A ratio above 10 shows a step that grows faster
-than the process. "polled" are descriptors that an epoll knows by their former numbers.
+of both ssids, their peak memory, and the growth of that memory. A ratio above 10 shows a step that
+grows faster than the process. The growth has no ratio: a small move fits into memory that ssid has
+freed before. "polled" are descriptors that an epoll knows by their former numbers.
 """
 
 from __future__ import annotations
@@ -57,12 +58,12 @@ def look(cluster: Cluster) -> list[int]:
     return [first + second for first, second in zip(*both, strict=True)]
 
 
-def measure(cluster: Cluster, kind: str, count: int) -> tuple[float, float, float]:
-    """Return the seconds of two moves, ssid's CPU seconds, and the MB that ssid took."""
+def measure(cluster: Cluster, kind: str, count: int) -> tuple[float, ...]:
+    """Return the seconds of two moves, ssid's CPU seconds, its peak MB, and their growth."""
     ticks_before, _, resident = look(cluster)
     seconds = float(cluster.python(1, MOVE, PROGRAM, kind, str(count)))
     ticks, peak, _ = look(cluster)
-    return seconds, (ticks - ticks_before) / TICKS, (peak - resident) / 1024
+    return seconds, (ticks - ticks_before) / TICKS, peak / 1024, (peak - resident) / 1024
 
 
 def main() -> int:
@@ -71,7 +72,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--kind", choices=USUAL, action="append", help="only this kind")
     args = parser.parse_args()
-    found: dict[tuple[str, int], list[tuple[float, float, float]]] = {
+    found: dict[tuple[str, int], list[tuple[float, ...]]] = {
         (kind, USUAL[kind] * factor): [] for kind in args.kind or USUAL for factor in (1, FACTOR)
     }
     with running(2, "-m", "768") as cluster:
@@ -81,13 +82,13 @@ def main() -> int:
         for _ in count_rounds(args.rounds):
             for (kind, count), figures in found.items():
                 figures.append(measure(cluster, kind, count))
-    print_row("", ("s", "ssid's s", "ssid's MB"))
+    print_row("", ("s", "ssid's s", "peak MB", "growth MB"))
     for (kind, count), figures in found.items():
         columns = list(zip(*figures, strict=True))
         print_row(f"{count} {kind}", (f"{statistics.median(one):.2f}" for one in columns))
         if count != USUAL[kind]:
             usual = list(zip(*found[kind, USUAL[kind]], strict=True))
-            print_row("  ratio", (f"{median_ratio(columns[n], usual[n]):.1f}" for n in (0, 1)))
+            print_row("  ratio", (f"{median_ratio(columns[n], usual[n]):.1f}" for n in range(3)))
     return 0
 
 

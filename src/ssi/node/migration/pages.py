@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ssi.common.errors import ProtocolError
+from ssi.node.libc import syscall
 from ssi.node.migration.images import COMMON_MAGIC, Fields
 
 _HEAD = struct.Struct("=IIQQ")
@@ -27,6 +28,8 @@ _WORD = struct.Struct("=I")
 
 _PAGEMAP_MAGIC = 0x56084025
 _PAGE = mmap.PAGESIZE
+_FALLOCATE = 285  # x86-64
+_PUNCH_HOLE = 3  # with FALLOC_FL_KEEP_SIZE
 
 _COMMAND_BITS, _TYPE_BITS = 16, 8
 _PRESENT = 4
@@ -77,6 +80,21 @@ class _Entry:
         return self.count * _PAGE if self.flags & _PRESENT else 0
 
 
+class _Spool:
+    """A queue of bytes in a memory file: ssid's heap would not give the memory back."""
+
+    def __init__(self) -> None:
+        self.fd = os.memfd_create("pages")
+        self._start = 0
+
+    def move_to(self, fd: int, size: int) -> None:
+        """Write the oldest `size` bytes to `fd`, and free their memory; raises OSError."""
+        end = self._start + size
+        while self._start < end:
+            self._start += os.sendfile(fd, self.fd, self._start, min(end - self._start, STEP))
+            syscall(_FALLOCATE, self.fd, _PUNCH_HOLE, 0, self._start)
+
+
 class _Memory:
     """One address space: the addresses and contents of its pages."""
 
@@ -87,8 +105,10 @@ class _Memory:
         self._map: BinaryIO | None = None
         self._buffer = buffer
         self._made = 0
-        self._early: collections.deque[tuple[_Entry, bytes]] = collections.deque()
+        self._early: collections.deque[_Entry] = collections.deque()
         """Pages that arrived before other pages that may have lower addresses."""
+        self._spool = _Spool()
+        """The contents of these pages."""
 
     def begin(self, path: Path) -> None:
         self._map = path.open("xb")
@@ -103,11 +123,14 @@ class _Memory:
             os.posix_fallocate(self._pages.fileno(), self._made, STEP)
             self._made += STEP
 
-    def _add(self, data: bytes | memoryview) -> None:
-        with memoryview(data) as view:
-            written = 0
-            while written < len(view):
-                written += self._pages.write(view[written:])
+    def _receive(self, connection: socket.socket, size: int, fd: int) -> None:
+        while size:
+            with memoryview(self._buffer)[:size] as view:
+                _receive_into(connection, view)
+                size -= len(view)
+                written = 0
+                while written < len(view):
+                    written += os.write(fd, view[written:])
 
     def _map_entry(self, entry: _Entry) -> None:
         assert self._map
@@ -115,31 +138,27 @@ class _Memory:
 
     def keep(self, connection: socket.socket, entry: _Entry) -> None:
         """Take pages whose place is not known yet."""
-        data = bytearray(entry.size)
-        if data:
-            _receive_into(connection, memoryview(data))
-        self._early.append((entry, bytes(data)))
+        self._receive(connection, entry.size, self._spool.fd)
+        self._early.append(entry)
 
     def add(self, connection: socket.socket, entry: _Entry) -> None:
         """Receive pages whose addresses follow all pages written so far."""
         self.place_early(entry.address)
         self._map_entry(entry)
-        size = entry.size
-        while size:
-            with memoryview(self._buffer)[:size] as view:
-                _receive_into(connection, view)
-                size -= len(view)
-                self._add(view)
+        self._receive(connection, entry.size, self._pages.fileno())
 
     def place_early(self, below: int) -> None:
         """Have the pages that came early be there, up to an address."""
-        while self._early and self._early[0][0].address < below:
-            entry, data = self._early.popleft()
+        size = 0
+        while self._early and self._early[0].address < below:
+            entry = self._early.popleft()
             self._map_entry(entry)
-            self._add(data)
+            size += entry.size
+        self._spool.move_to(self._pages.fileno(), size)
 
     def close(self) -> None:
         """Truncate the image to its pages; remove the image if `begin` was never called."""
+        os.close(self._spool.fd)
         if self._made > self._pages.tell():
             self._pages.truncate()
         self._pages.close()
