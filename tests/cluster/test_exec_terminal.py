@@ -33,7 +33,8 @@ def test_a_shell_has_all_that_a_terminal_is(trio: Cluster) -> None:
         shell.type("\x1a")
         shell.expect("Stopped")
         assert "Stopped" in shell.run("jobs; kill -9 %1")
-        wait_until(lambda: not shell.run("jobs"), "the shell has seen the job's end")
+        # bash drops a SIGCHLD that comes while it reports on jobs, and reaps only at its next wait.
+        wait_until(lambda: not shell.run("/bin/true; jobs"), "the shell has seen the job's end")
         shell.type("exit 7\r")
         assert shell.end()[0] == 7
 
