@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -154,6 +155,17 @@ def test_a_login_is_no_part_of_sshds_service(trio: Cluster) -> None:
     assert trio.run(1, "sh", "-c", LOGIN).split() == ["3"]
 
 
+def test_cron_is_stopped_without_its_pid_file(trio: Cluster) -> None:
+    """The unit has KillMode=process. A second cron would lock a new PID file, and run."""
+    wait_services(trio)
+    trio.run(init_node(trio), "flock", "/run/rc.cron", "rm", "/run/crond.pid")
+    assert "is running" in trio.run(2, "service", "cron", "status")
+    first = set(pids(trio, "cron"))
+    trio.run(2, "service", "cron", "restart")
+    wait_until(lambda: not first & set(pids(trio, "cron")), "the first cron and its jobs end")
+    wait_services(trio)
+
+
 def test_the_next_node_takes_services_over(trio: Cluster) -> None:
     first = init_node(trio)
     left = min({1, 2, 3} - {first})
@@ -259,9 +271,51 @@ def test_a_units_variables_reach_only_its_commands(shows: Cluster) -> None:
     assert shows.run(1, "cat", "/tmp/old.before") == "80 80\n"
     assert shows.run(1, "stat", "-c%U", "/etc/old") == "root\n"
     shows.run(1, "test", "!", "-e", "/tmp/as-root")
-    assert shows.run(2, "service", "old", "status") == "old is running\n"
+    assert shows.run(2, "service", "old", "status").endswith("old is running\n")
     shows.run(2, "service", "old", "stop")
     assert shows.try_run(2, "service", "old", "status").status == 3
+
+
+def test_an_edited_script_gets_its_units_dynamic_user(shows: Cluster) -> None:
+    script = OLD_SCRIPT.replace("AS_USER=nobody\n", "")
+    script = re.sub(r"\bold\b", "edited", script)
+    write = "cat >/etc/init.d/edited; chmod 755 /etc/init.d/edited"
+    shows.run(1, "sh", "-c", write, given=script.encode())
+    unit = b"[Service]\nDynamicUser=yes\nExecStart=/bin/false\n"
+    shows.run(1, "tee", "/etc/systemd/system/edited.service", given=unit)
+    shows.run(1, "service", "edited", "start")
+    assert read_shown(shows, "edited")["user"] == "edited"
+    assert shows.run(1, "cat", "/etc/init.d/edited") == script
+
+
+# The daemon has another name than its unit's command, and a session has the daemon's name.
+HOST = """\
+#!/bin/sh
+setsid /srv/hosted 1000004 &
+exec /srv/hosted 1000005
+"""
+
+
+def test_a_daemon_whose_sessions_outlive_it_runs_once(trio: Cluster) -> None:
+    def find(argument: str) -> set[str]:
+        return set(trio.try_run(1, "pgrep", "-xf", f"/srv/hosted {argument}").out.split())
+
+    write = "cat >/srv/host; chmod 755 /srv/host; cp /bin/sleep /srv/hosted"
+    trio.run(1, "sh", "-c", write, given=HOST.encode())
+    add_unit(trio, "host", "KillMode=process", "ExecStart=/srv/host")
+    wait_until(lambda: find("1000004") and find("1000005"), "the daemon has a session")
+    sessions, daemon = find("1000004"), find("1000005")
+    # The lock: init's start of the service has ended.
+    trio.run(init_node(trio), "flock", "/run/rc.host", "rm", "/run/rc.host.pid")
+    assert "is running" in trio.run(2, "service", "host", "status")
+    assert "already" in trio.run(2, "service", "host", "start")
+    refused = trio.try_run(2, "migrate", "--check", *daemon)
+    assert "is part of a service" in refused.out + refused.err
+    trio.run(2, "service", "host", "stop")
+    assert (find("1000004"), find("1000005")) == (sessions, set())
+    assert trio.try_run(2, "service", "host", "status").status == 3
+    trio.run(2, "service", "host", "start")
+    wait_until(lambda: find("1000005"), "the session does not prevent a start")
 
 
 FORKS = """\

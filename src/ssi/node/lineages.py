@@ -47,6 +47,8 @@ class Choice:
     """The processes that these nodes have started do not count."""
     leader: Natural = 0
     """This group and this session count too: `spawndaemon -R` marks only one process."""
+    only_main: bool = False
+    """Whether only a service's main processes count, and not their forks."""
 
 
 def _is_led(pid: int, leader: int) -> bool:
@@ -65,6 +67,8 @@ def list_chosen(choice: Choice) -> list[int]:
     found = []
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         mark = read_mark(pid)
+        if mark and choice.only_main and mark.main != pid:
+            continue
         marked = mark and mark.lineage == choice.lineage and mark.node not in choice.spared
         with contextlib.suppress(OSError):
             if (marked or (choice.leader and _is_led(pid, choice.leader))) and _lives(pid):

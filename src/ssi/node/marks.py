@@ -3,6 +3,7 @@
 
 The mark is the resource limit RLIMIT_RTTIME, at a value that limits nothing. A process keeps its
 limits through fork, exec, `onnode` and a move, whereas many daemons overwrite their environment.
+The hard limit exceeds the soft limit by the PID of a service's main process, if the mark names one.
 """
 
 from __future__ import annotations
@@ -20,6 +21,9 @@ MAX_LINEAGE = (1 << 36) - 1
 _MARKED, _FLOATS, _SERVICE = 1 << 61, 1 << 60, 1 << 59
 _NODE_AT, _NODE_MASK = 52, 0x7F
 _NAME_AT, _NAME_MASK = 36, 0xFFFF
+
+NO_MAIN = 1
+"""Stands for the main process in the mark of another process: PID 1 belongs to no service."""
 
 _NAME_BYTES = 15
 """The length at which the kernel cuts a process's name."""
@@ -53,7 +57,9 @@ class Mark:
     """Whether the lineage's processes may move."""
     service: bool = False
     name: int = 0
-    """If not 0, only processes of this name count: sshd's other descendants are its users'."""
+    """If not 0, only `main` and processes of this name count: the others are users' sessions."""
+    main: int = 0
+    """The PID of the daemon itself; 0 until the service's script has ended."""
 
     @property
     def limit(self) -> int:
@@ -80,16 +86,27 @@ def make_limits(pid: int, mark: Mark) -> list[tuple[int, int]]:
 
 def mark_process(pid: int, mark: Mark) -> None:
     """Mark a process that runs already; raises OSError."""
-    resource.prlimit(pid, resource.RLIMIT_RTTIME, (mark.limit, mark.limit))
+    resource.prlimit(pid, resource.RLIMIT_RTTIME, (mark.limit, mark.limit + mark.main))
+
+
+def read_inherited(pid: int) -> Mark | None:
+    """Return the mark of a local process, even if the process does not count; raises OSError."""
+    soft, hard = resource.prlimit(pid, resource.RLIMIT_RTTIME)
+    mark = Mark.from_limit(soft)
+    return mark and dataclasses.replace(mark, main=hard - soft)
+
+
+def has_name(pid: int, mark: Mark) -> bool:
+    """Tell whether a local process has the name in `mark`; raises OSError."""
+    return number_name(os.fsdecode(read_bytes(f"/proc/{pid}/comm")).removesuffix("\n")) == mark.name
 
 
 def read_mark(pid: int) -> Mark | None:
     """Return the mark of a local process; None if the process is in no lineage, or has ended."""
     try:
-        mark = Mark.from_limit(resource.prlimit(pid, resource.RLIMIT_RTTIME)[0])
-        if mark and mark.name:
-            name = os.fsdecode(read_bytes(f"/proc/{pid}/comm")).removesuffix("\n")
-            return mark if number_name(name) == mark.name else None
+        mark = read_inherited(pid)
+        if mark and mark.name and mark.main != pid and not has_name(pid, mark):
+            return None
     except OSError:
         return None
     return mark

@@ -96,9 +96,7 @@ def test_a_drop_in_in_etc_hides_the_packages(root: Path) -> None:
     assert ("AS_USER=mine" in script, "UMASK" in script) == (True, False)
 
 
-def test_an_older_script_of_a_dynamic_user_is_renewed_or_reported(
-    root: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_older_script_of_a_dynamic_user_is_renewed_unless_edited(root: Path) -> None:
     (root / "etc/systemd/system/server.service").write_text(
         "[Service]\nDynamicUser=yes\nExecStart=/bin/id\n"
     )
@@ -108,7 +106,7 @@ def test_an_older_script_of_a_dynamic_user_is_renewed_or_reported(
     assert "AS_USER=server\n" in script.read_text()
     script.write_text(older)
     update_scripts(root)
-    assert "/etc/init.d/server runs as root" in caplog.text
+    assert script.read_text() == older
 
 
 def test_a_masked_unit_is_no_service(root: Path) -> None:

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""servicenodes: a service's nodes and processes, for the root's initscript and runservice."""
+"""servicenodes: a service's nodes and processes, for the root's scripts in /usr/lib/ssi."""
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from argparse import Namespace
 
 from ssi.common.errors import UsageError
@@ -12,9 +13,10 @@ from ssi.node.applets.arguments import Parser, parsed
 from ssi.node.applets.rights import check_root
 from ssi.node.cluster import Cluster
 from ssi.node.init.installed import propose_services
+from ssi.node.init.mains import mark_mains
 from ssi.node.init.rc import END_S, choose_own
 from ssi.node.init.scripts import read_unit
-from ssi.node.init.units import name_daemon, parse_unit
+from ssi.node.init.units import name_account, name_daemon, parse_unit
 from ssi.node.lineages import Choice, Lineages, list_chosen
 from ssi.node.local import LocalServer, Output, Request
 from ssi.node.marks import Mark, number_name
@@ -49,9 +51,9 @@ class ServiceApplet:
 
     async def run(self, words: Namespace, request: Request, output: Output) -> int:
         """Print the nodes that a service is for, after looking which services there are now."""
-        if words.processes or words.end:
+        if words.processes or words.started or words.end or words.account:
             if not words.name or "/" in words.name:
-                raise UsageError("--processes and --end need the name of a service")
+                raise UsageError("this option needs the name of a service")
             return await self._attend(words, request, output)
         if request.uid == 0:
             await propose_services(self._cluster)
@@ -64,20 +66,24 @@ class ServiceApplet:
         return 0
 
     async def _attend(self, words: Namespace, request: Request, output: Output) -> int:
-        choice = choose_own(self._cluster, words.name)
+        unit = parse_unit(await by_own_thread(lambda: read_unit(SYSROOT, words.name)))
+        if words.account:
+            await output.write(f"{name_account(words.name, unit)}\n")
+            return 0
         # The forks of a daemon such as sshd are its users' sessions, and outlive a restart.
-        daemon = name_daemon(
-            parse_unit(await by_own_thread(lambda: read_unit(SYSROOT, words.name)))
-        )
+        daemon, node = name_daemon(unit), self._cluster.node
+        choice = dataclasses.replace(choose_own(self._cluster, words.name), only_main=bool(daemon))
         if words.processes:
-            mark = Mark(choice.lineage, self._cluster.node, service=True, name=number_name(daemon))
-            pids = [] if daemon else await by_own_thread(lambda: _list_running(choice))
+            mark = Mark(choice.lineage, node, service=True, name=number_name(daemon))
+            pids = await by_own_thread(lambda: _list_running(choice))
             await output.write(f"{mark.limit} {' '.join(map(str, pids))}\n")
             return 0
-        check_root(request.uid, "end a service")
-        if not daemon:
+        check_root(request.uid, "start or end a service")
+        if words.end:
             choices = self._lineages.everywhere(choice)
             await self._lineages.end(choices, f"service {words.name}", within_s=END_S)
+        elif daemon:
+            await by_own_thread(lambda: mark_mains(choice.lineage, node))
         return 0
 
 
@@ -94,5 +100,11 @@ def _parser() -> Parser:
     )
     instead.add_argument(
         "--end", action="store_true", help="end the processes that this node has started for it"
+    )
+    instead.add_argument(
+        "--started", action="store_true", help="find its main process, after its script has run"
+    )
+    instead.add_argument(
+        "--account", action="store_true", help="print the account that DynamicUser= gives it"
     )
     return parser

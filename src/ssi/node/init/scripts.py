@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 from ssi.common.textfile import read_text
-from ssi.node.init.units import MARK, is_dynamic, parse_unit, render_script
+from ssi.node.init.units import MARK, parse_unit, render_script
 from ssi.node.state.inittab import is_service
 
 LEVELS = "2345"
@@ -59,16 +59,6 @@ def _is_ours(script: Path) -> bool:
     return MARK in read_text(script)
 
 
-def _check_edited(script: Path, unit: str) -> None:
-    """Warn of a generated script that a person has taken over, and that runs as root by mistake."""
-    text = read_text(script)
-    if f"/{FUNCTIONS}" in text and "AS_USER=" not in text and is_dynamic(parse_unit(unit)):
-        logger.warning(
-            "/etc/init.d/%s runs as root, but its unit has DynamicUser=: add a line AS_USER=NAME, "
-            "or remove the script", script.name,
-        )  # fmt: skip
-
-
 def _render(name: str, unit: str) -> str:
     try:
         return render_script(name, parse_unit(unit))
@@ -89,7 +79,6 @@ def update_scripts(root: Path) -> None:
     for name, unit in enabled.items():
         script = scripts / name
         if script.exists() and not _is_ours(script):
-            _check_edited(script, unit)
             continue
         if text := _render(name, unit):
             if not script.exists() or read_text(script) != text:

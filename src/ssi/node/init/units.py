@@ -89,9 +89,10 @@ class _Writer:
         return self.one("DynamicUser", "no").lower() not in {"0", "no", "n", "false", "f", "off"}
 
 
-def is_dynamic(unit: Unit) -> bool:
-    """Tell whether a unit asks for an account of its own."""
-    return _Writer("", unit).is_dynamic
+def name_account(name: str, unit: Unit) -> str:
+    """Return the account of a unit with DynamicUser=; "" for another unit."""
+    writer = _Writer(name, unit)
+    return writer.one("User", _name_user(name)) if writer.is_dynamic else ""
 
 
 def name_daemon(unit: Unit) -> str:
@@ -148,7 +149,7 @@ def render_script(name: str, unit: Unit) -> str:
         "NAME": name, "KIND": kind if kind in {"forking", "oneshot"} else "simple",
         "PIDFILE": (kind == "forking" and writer.one("PIDFile")) or f"/run/rc.{name}.pid",
         "FOLDER": writer.one("WorkingDirectory", "/"),
-        "AS_USER": writer.one("User", _name_user(name) if writer.is_dynamic else ""),
+        "AS_USER": name_account(name, unit) or writer.one("User"),
         "AS_GROUP": writer.one("Group"), "DYNAMIC": "yes" if writer.is_dynamic else "",
         "UMASK": writer.one("UMask"),
         "CAPABILITIES": " ".join(writer.all("AmbientCapabilities")).lower(),
