@@ -325,6 +325,8 @@ class Bodies:
         self._leave_stand_in(body.pid)
         self.save(body)
         self._start_reporter(body)
+        if body.home and not self._asking.is_alive(body.home):
+            self._lose_homes([body])  # the home died before this record existed
 
     def _leave_stand_in(self, parent: int) -> None:
         """Watch the bodies and remnants whose parent is no longer a stand-in."""
@@ -560,10 +562,12 @@ class Bodies:
             self._fail(body)
 
     def _look_for_losses(self, _: State, now: State) -> None:
-        orphaned = [
+        self._lose_homes([
             body for body in self._by_id.values()
             if body.home and body.home not in now.view.alive
-        ]  # fmt: skip
+        ])  # fmt: skip
+
+    def _lose_homes(self, orphaned: Sequence[Body]) -> None:
         for body in orphaned:
             self._fail(body)
             self._tasks.spawn(self._lose_home(body))
@@ -572,7 +576,11 @@ class Bodies:
 
     async def _lose_home(self, body: Body) -> None:
         """The ghost's node is dead: the terminal has hung up, and the parent is gone."""
-        if body.phase is Phase.LINK or body.status is not None:
+        # A body that starts or arrives may have no process yet.
+        if starting := self.starting.get(body.id):
+            await asyncio.wait({starting})
+        await self._arrivals.wait_for(lambda: all(body is not one for one in self.arriving))
+        if not body.pid or body.status is not None:
             return
         if body.parent:
             await self._orphan(body)
