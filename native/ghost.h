@@ -36,6 +36,7 @@ enum ghost_report_kind {
 	GHOST_CHILD = 6,	/* id: a child; result: its wait status; told again until it is reaped */
 	GHOST_ALONE = 7,	/* the last child has been reaped */
 	GHOST_KEEPER = 5,	/* result: the fork that keeps the descriptors after the ghost */
+	GHOST_AWAKE = 8,	/* id: an order to stop, which the ghost has obeyed; it runs again */
 };
 
 /* Results besides those of system calls. */

@@ -156,6 +156,7 @@ static void take_state(const struct ghost_order *order)
 
 	if (WIFSTOPPED(status)) {
 		suffer(WSTOPSIG(status));
+		report(GHOST_AWAKE, order->id, 0, NULL, 0);
 	} else if (WIFEXITED(status) || WIFSIGNALED(status)) {
 		/* Processes that the body has left on its node still use the descriptors, so the
 		 * ghost leaves a fork for them. */

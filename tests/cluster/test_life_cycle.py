@@ -74,6 +74,24 @@ def test_a_stopped_child_that_is_killed_has_not_continued(trio: Cluster, command
     assert python(trio, HEARS, steps) == [str(STOPPED), "9"]
 
 
+# The ghost gets SIGCONT first. A body that stops again at once may never be seen running.
+CONTINUED_AT_HOME = """
+import os, signal, subprocess
+stops = "import os, signal\\nfor _ in range(20): os.kill(os.getpid(), signal.SIGSTOP)"
+child = subprocess.Popen(["onnode", "2", "python3", "-c", stops])
+count = 0
+while os.WIFSTOPPED(os.waitpid(child.pid, os.WUNTRACED)[1]):
+    count += 1
+    os.kill(child.pid, signal.SIGCONT)
+print(count)
+"""
+
+
+def test_a_child_that_is_continued_at_home_stops_again(trio: Cluster) -> None:
+    """Twenty waits of ssid for the ghost's stop would take longer than WITHIN_S."""
+    assert python(trio, CONTINUED_AT_HOME) == ["20"]
+
+
 def test_a_stopped_child_that_moves_stays_stopped(trio: Cluster) -> None:
     steps = "start('sh', '-c', 'echo; exec sleep 1000'); send('STOP'); move(2); move(1)"
     steps += "; send('CONT'); send('STOP')"

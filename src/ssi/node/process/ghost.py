@@ -73,8 +73,8 @@ class Ghost:
     """The wait statuses of children here of which the process is to hear."""
     dropped: set[int] = dataclasses.field(default_factory=set)
     """Removed placeholders and bodies that have moved on, whose end ssid must not report."""
-    stops: bool = False
-    """ssid has ordered the ghost to stop, as the body has."""
+    stops: int = 0
+    """The number of ssid's order to stop as the body has; 0 once the ghost runs again."""
     over: bool = False
     """The ghost has been told of the body's end, or is dead itself."""
     users: Users = dataclasses.field(default_factory=Users)
@@ -105,7 +105,7 @@ class Ghost:
         """Return the record to reinstate if the ghost fails to become its arriving body."""
         users = Users.load(self.users.dump())
         return dataclasses.replace(
-            self, output=None, adopted=True, stops=False, users=users, waiting={},
+            self, output=None, adopted=True, stops=0, users=users, waiting={},
             changes=Changes(),
         )  # fmt: skip
 

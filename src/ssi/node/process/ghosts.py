@@ -207,7 +207,7 @@ class Ghosts:
         """
         for ghost in [self._by_pid[pid] for pid in pids if pid in self._by_pid]:
             if is_stopped(ghost.pid):
-                ghost.stops = False
+                ghost.stops = 0
                 resume(ghost.pid)
 
     async def send_home(self, ghost: Ghost, move: str) -> None:
@@ -419,6 +419,9 @@ class Ghosts:
             _, future = ghost.waiting.pop(number)
             if not future.done():
                 future.set_result((result, data))
+        elif kind == Report.AWAKE:
+            if number == ghost.stops:
+                ghost.stops = 0
         elif kind == Report.KEEPER:
             faults.hit("ghost-kept")
             self._pass_to(ghost, result, uid)
@@ -550,10 +553,9 @@ class Ghosts:
     async def set_state(self, ghost: Ghost, status: int, *, others: bool = False) -> None:
         """Make the ghost stop, continue or end; `others` if its descriptors are still used."""
         if os.WIFCONTINUED(status):
-            if ghost.stops:
-                # The ghost must obey the stop order first.
-                await wait_until(lambda: is_stopped(ghost.pid), within_s=STOPS_S)
-            ghost.stops = False
+            # The ghost must obey the stop order first.
+            await wait_until(lambda: not ghost.stops or is_stopped(ghost.pid), within_s=STOPS_S)
+            ghost.stops = 0
             if is_stopped(ghost.pid):
                 resume(ghost.pid)
             return
@@ -563,12 +565,13 @@ class Ghosts:
             await wait_until(lambda: ghost.is_settled or is_stopped(ghost.pid), within_s=BACK_S)
             if ghost.stops or is_stopped(ghost.pid):
                 return
-            ghost.stops = True
+            ghost.stops = next(self._numbers)
         else:
             if not others:
                 self._porter.forget_ghost(ghost.id)
             await wake_until_settled(ghost)
-        await self.order(ghost, pack_order(Order.STATE, value=status, size=int(others)))
+        packed = pack_order(Order.STATE, number=ghost.stops, value=status, size=int(others))
+        await self.order(ghost, packed)
         # Let the ghost run first: the caller waits for the ghost, not for the code below.
         os.sched_yield()
         if not os.WIFSTOPPED(status):

@@ -62,6 +62,7 @@ class Report(enum.IntEnum):
     KEEPER = 5
     CHILD = 6
     ALONE = 7
+    AWAKE = 8
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
