@@ -25,7 +25,7 @@ def test_what_is_run_here_is_seen_there(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "echo 1 >/run/mine")
     assert trio.try_run(2, "cat", "/run/mine").status == 1
     assert trio.run(2, "cat", "/cluster/node1/run/mine") == "1\n"
-    assert trio.run(1, "stat", "-c", "%a %U", "/run", "/run/lock").split() == [
+    assert trio.run(1, "stat", "-Lc", "%a %U", "/run", "/run/lock").split() == [
         "755", "root", "1777", "root",
     ]  # fmt: skip
     assert trio.run(1, "stat", "-c", "%a %G", "/run/utmp").split() == ["664", "utmp"]
@@ -33,7 +33,7 @@ def test_what_is_run_here_is_seen_there(trio: Cluster) -> None:
 
 RUN = """
 import fcntl, os, socket, subprocess, sys
-os.chdir("/run/lock")
+os.chdir(sys.argv[1])
 os.umask(0o027)
 with socket.socket(socket.AF_UNIX) as server, socket.socket(socket.AF_UNIX) as client:
     server.bind("socket")
@@ -58,8 +58,9 @@ for name in ("socket", "fifo", "file"):
 """
 
 
-def test_run_is_fit_for_what_programs_do_there(trio: Cluster) -> None:
-    assert trio.python(1, RUN) == "0o100640 0o10640\n"
+@pytest.mark.parametrize("directory", ["/run", "/run/lock"])
+def test_run_is_fit_for_what_programs_do_there(trio: Cluster, directory: str) -> None:
+    assert trio.python(1, RUN, directory) == "0o100640 0o10640\n"
 
 
 def test_a_socket_of_another_node_is_refused(trio: Cluster) -> None:
@@ -186,7 +187,7 @@ def test_a_node_begins_with_an_empty_run(trio: Cluster) -> None:
 def test_a_cluster_stops_in_order(ssi: Ssi, nodes: int) -> None:
     with started(ssi, nodes) as cluster:
         # Files in /run are in use, and the logs are written to, while the node ends.
-        cluster.run(1, "sh", "-c", "cd /run/lock; sleep 1000 >/run/held & cd /cluster/node1")
+        cluster.run(1, "sh", "-c", "cd /run; sleep 1000 >/run/held & cd /cluster/node1")
         stopped = ssi.json("stop", str(cluster.number))
         assert stopped["killed"] == []
         log = (cluster.logs / "node1.console").read_text(errors="replace")

@@ -18,6 +18,7 @@ from ssi.common.wire import Message
 from ssi.node.ics.answering import Call
 from ssi.node.pids import RANGE
 from ssi.node.proc.rows import NO_MEMORY, Memory, Row, mask_stat
+from ssi.node.process.caller import MAX_PID
 from ssi.node.process.places import Places
 
 logger = logging.getLogger(__name__)
@@ -117,7 +118,8 @@ class Own:
         """Send the rows changed since the caller's last request, or all rows."""
         life = wire.get_text(call.body, "life")
         since = wire.get_int(call.body, "since", 0, 2**53)
-        await self.look()
+        missed = wire.get_int(call.body, "missed", 0, MAX_PID) if "missed" in call.body else 0
+        await self.look(missed)
         whole = life != self._life or since < self._forgotten or since > self._number
         part: list[Message] = []
         size = 0
@@ -152,10 +154,11 @@ class Own:
         for pid in list(self._watched):
             self._drop(pid)
 
-    async def look(self) -> None:
-        """Scan the processes for changes."""
+    async def look(self, missed: int = 0) -> None:
+        """Scan the processes for changes; a recent scan will do unless it lacks `missed`."""
         async with self._lock:
-            if time.monotonic() - self._looked < FRESH_S:
+            is_new = missed and missed not in self._watched and Path(f"/proc/{missed}").exists()
+            if time.monotonic() - self._looked < FRESH_S and not is_new:
                 return
             self._number += 1
             hidden = {*self._places.hidden, *self._places.arriving}

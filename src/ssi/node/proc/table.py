@@ -21,7 +21,7 @@ from ssi.node.processes import HZ
 logger = logging.getLogger(__name__)
 
 FRESH_S = 0.25
-"""ssid does not repeat a request within this time."""
+"""ssid does not repeat a request within this time, except for a process that the table lacks."""
 
 SILENT_S = 2.0
 """A listing waits so long for a node that does not answer."""
@@ -86,28 +86,44 @@ class Table:
         if self._asking is None:
             if time.monotonic() - self._asked < FRESH_S:
                 return
-            self._asking = asyncio.create_task(self._ask_all(on_change))
-            self._asking.add_done_callback(self._end_asking)
+            self._asking = self._begin_asking(on_change, 0)
         # A cancelled caller must not cancel the request that other callers wait for.
         await asyncio.shield(self._asking)
+
+    async def look_for(self, pid: int, on_change: OnChange) -> None:
+        """Like `refresh`, but the table then has process `pid`, however young the process is.
+
+        A program takes a PID file for stale if /proc lacks the PID.
+        """
+        while self._asking and not self.find(pid):
+            await asyncio.shield(self._asking)
+            await asyncio.sleep(0)  # lets _end_asking run
+        if not self.find(pid):
+            self._asking = self._begin_asking(on_change, pid)
+        await self.refresh(on_change)
+
+    def _begin_asking(self, on_change: OnChange, missed: int) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._ask_all(on_change, missed))
+        task.add_done_callback(self._end_asking)
+        return task
 
     def _end_asking(self, _: asyncio.Task[None]) -> None:
         self._asking = None
 
-    async def _ask_all(self, on_change: OnChange) -> None:
+    async def _ask_all(self, on_change: OnChange, missed: int) -> None:
         changed: set[int] = set()
         for node in self._told.keys() - self.others:
             changed |= self._told.pop(node).rows.keys()
-        for found in await asyncio.gather(*map(self._ask, self.others)):
+        for found in await asyncio.gather(*(self._ask(node, missed) for node in self.others)):
             changed |= set(found)
         self._asked = time.monotonic()
         if changed:
             await on_change(changed)
 
-    async def _ask(self, node: int) -> Collection[int]:
+    async def _ask(self, node: int, missed: int) -> Collection[int]:
         """Ask one node; return the PIDs of the changed processes."""
         told = self._told.get(node, _Told())
-        body = {"life": told.life, "since": told.number}
+        body = {"life": told.life, "since": told.number, "missed": missed}
         rows: list[Message] = []
         try:
             async with asyncio.timeout(SILENT_S), self._ics.call(node, QUESTION, body) as stream:

@@ -45,6 +45,7 @@ from ssi.node.proc.readings import Readings
 from ssi.node.proc.rows import Row
 from ssi.node.proc.system import System
 from ssi.node.proc.table import Table
+from ssi.node.process.caller import MAX_PID
 from ssi.node.process.places import Places
 from ssi.node.processes import HZ
 
@@ -239,8 +240,8 @@ class Tree:
         pid = int(name)
         if self._is_local(pid):
             return self._local(name, 0.0 if pid in self._places.arriving else SHORT_S)
-        if pid >= RANGE:
-            await self._refresh()
+        if RANGE <= pid <= MAX_PID:
+            await self._table.look_for(pid, self._tell)
             found = self._table.find(pid)
             # While a body is starting, /proc shows its ghost.
             if found or self._places.is_ghost(pid):
