@@ -24,6 +24,8 @@ OFF_S = 15
 SBD_STARTS = 3
 """sbd gives up its start on a machine that is slow for a moment."""
 AGAIN_S = 2.0
+REAP_S = 0.5
+"""A killed sbd may wait for a lost disk."""
 HEAD_START_S = 3.0
 """sbd begins so long after the BMC: a BMC without power would hold sbd up beyond a turn."""
 
@@ -39,6 +41,9 @@ async def _run(*argv: str, given: str = "", **environment: str) -> str:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # a child of sbd writes the message
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REAP_S):
+                    await process.wait()
     if process.returncode:
         raise SsiError(f"{argv[0]}: {' '.join(complaint.decode(errors='replace').split())}")
     return said.decode(errors="replace")
