@@ -63,6 +63,10 @@ def test_the_wait_for_a_death_begins_when_the_message_is_on_the_disk(disk):
     assert read_messages(disk) == ["clear", "off"]
 
 
+def test_the_disk_names_the_time_of_the_watchdog(disk):
+    assert asyncio.run(agents.read_timeout(disk, "watchdog")) == 1
+
+
 def split(node, turn_s):
     """Return the council of one of two voters, which has just lost the other voter."""
     one, two = (Report(n, f"boot{n}", rank=Rank.VOTER, ring=frozenset({1, 2})) for n in (1, 2))

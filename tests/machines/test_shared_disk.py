@@ -16,7 +16,8 @@ import pytest
 from ssi.host.paths import TOP
 from support.clusters import wait_until
 from support.debian import make_disk
-from support.machines import BOOT_S, PATIENT, boot, invited, rack, survive
+from support.journal import check_records, start_writers, wait_for_records
+from support.machines import BOOT_S, PATIENT, Nodes, boot, invited, rack, survive
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +75,38 @@ def test_a_connection_moves_through_the_tunnel(machines):
 def test_the_first_machine_crashes_and_no_record_is_lost(machines):
     alpha, beta, _ = machines
     survive(machines, beta, alpha.pull_plug)
-    beta.wait_said("confirms node1's death")
+    beta.wait_said("the BMC confirms node1's death: the power is off")
+    assert b"is given up" not in beta.console.read_bytes(), "the ring has waited for a dead node"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_machine_that_stands_still_stays_a_member(machines, number):
+    alpha, beta, _ = machines
+    boot(alpha, beta)
+    alpha.run("rm -f /root/journal")
+    writers = start_writers(Nodes(machines), (1, 2))
+    try:
+        wait_for_records(writers, each=10)
+        machines[number - 1].stand_still(22)  # corosync's usual timeouts end after 17.6 s
+        counts = {node: len(writer.records) for node, writer in writers.items()}
+        wait_for_records(writers, more_than=counts, by=10)
+        assert alpha.run("cluster") == beta.run("cluster") == "1-2\n"
+        alpha.run("pkill -f '^python3 -c'")
+        assert not check_records(Nodes(machines), writers, reader=1)
+    finally:
+        for writer in writers.values():
+            writer.end()
+            writer.process.stdout.close()
+
+
+@pytest.mark.slow
+def test_a_machine_that_stands_still_for_good_is_fenced(machines):
+    alpha, beta, _ = machines
+    boot(alpha, beta)
+    assert survive(machines, alpha, beta.freeze) > 30
+    assert not beta.is_on
+    alpha.wait_said("node2 is given up: it has been missed for")
 
 
 @pytest.mark.slow
@@ -83,7 +115,9 @@ def test_a_split_leaves_the_lower_node_and_the_other_cannot_found(machines):
     boot(alpha, beta)
     survive(machines, alpha, lambda: alpha.hub.cut.add(2))
     assert not beta.is_on
-    alpha.wait_said("the BMC confirms node2's death")
+    alpha.wait_said("and hangs or is cut off")
+    said = alpha.console.read_bytes().partition(b"and hangs or is cut off")[2]
+    assert b"the BMC confirms node2's death" in said
     beta.switch_on()
     beta.wait_said("waiting for node 1, which uses the disk")
     alpha.hub.cut.clear()

@@ -8,10 +8,12 @@ import itertools
 import re
 import select
 import shlex
+import signal
 import socket
 import subprocess
 import sys
 import threading
+import time
 
 from ssi.host.disk import copy_disk, make_blank
 from ssi.host.paths import TOP
@@ -21,7 +23,7 @@ from support.journal import check_records, start_writers, wait_for_records
 SO_SNDBUFFORCE = 32
 BOOT_S = 400
 INSTALL_S = 900
-PATIENT = "--token 8000 --watchdog 15"
+PATIENT = "--token 8000 --watchdog 35"
 """Emulated machines share few processors."""
 BMCS = {"ipmi": (socket.SOCK_DGRAM, "/3"), "redfish": (socket.SOCK_STREAM, "/redfish/v1/Systems/1")}
 
@@ -120,6 +122,21 @@ class Machine:
             self._qemu.wait()
         for name in "monitor", "shared":
             self._stem.with_suffix(f".{name}").unlink(missing_ok=True)
+
+    def stand_still(self, seconds):
+        """Run no instruction for a while; the machine's clocks and its watchdog go on."""
+        self._qemu.send_signal(signal.SIGSTOP)
+        try:
+            time.sleep(seconds)
+        finally:
+            self._qemu.send_signal(signal.SIGCONT)
+
+    def freeze(self):
+        """Stop the processors and the watchdog for good; the power stays on."""
+        with socket.socket(socket.AF_UNIX) as monitor, monitor.makefile("rb") as answers:
+            monitor.connect(f"{self._stem}.monitor")
+            monitor.sendall(b"stop\ninfo status\n")
+            assert any(b"paused" in line for line in answers)
 
     def wait_off(self):
         self._qemu.wait(BOOT_S)

@@ -16,20 +16,12 @@ from ssi.node.settings import Settings
 
 CONFIG = Path("/etc/corosync/corosync.conf")
 LAST_RESORT_S = 10
-
-
-def _choose_consensus_ms(settings: Settings) -> int:
-    """Return how long corosync waits for a missed node before it forms a ring without the node.
-
-    The host decides about a virtual node, and corosync gives up only if the host heard no report.
-    """
-    if settings.is_virtual:
-        return round(1000 * (totem.allow_waiting_s(settings.token_ms) + LAST_RESORT_S))
-    return settings.token_ms * 6 // 5
+"""The host or the warden decides about a silent node; corosync gives up only if no ssid reports."""
 
 
 def render_config(settings: Settings) -> str:
     """Return corosync.conf for the node of `settings`."""
+    consensus_s = totem.allow_waiting_s(settings.token_ms) + LAST_RESORT_S
     nodes = "".join(
         f" node {{\n  nodeid: {n}\n  name: {node_name(n)}\n  ring0_addr: {node_address(n)}\n"
         # No vote before the root is mounted: joiners alone can then never be a quorum.
@@ -52,7 +44,7 @@ totem {{
  crypto_cipher: none
  crypto_hash: none
  token: {settings.token_ms}
- consensus: {_choose_consensus_ms(settings)}
+ consensus: {round(1000 * consensus_s)}
  # Else the token time grows by 650 ms with each possible node.
  token_coefficient: 0
  # Up to so many ms before each join message: eight nodes that meet at once, each answering every
@@ -84,7 +76,7 @@ class Corosync:
     """The corosync process, which is started unless it is running."""
 
     def __init__(self, settings: Settings) -> None:
-        self.settings = settings
+        self._settings = settings
         self._pid = _start(settings)
         self._fd = os.pidfd_open(self._pid)
 
@@ -99,7 +91,7 @@ class Corosync:
         os.close(self._fd)
         with contextlib.suppress(ChildProcessError):
             os.waitpid(self._pid, os.WNOHANG)
-        self._pid = _start(self.settings)
+        self._pid = _start(self._settings)
         self._fd = os.pidfd_open(self._pid)
         return True
 

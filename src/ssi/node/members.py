@@ -87,8 +87,7 @@ class Members:
             await retry(quorum.track, restart)
         except CorosyncError:
             return None
-        if self._corosync.settings.is_virtual:
-            self._watch_silence(counters)
+        self._watch_silence(counters)
         return quorum
 
     def _watch_silence(self, counters: silence.Counters) -> None:

@@ -3,7 +3,7 @@
 
 A corosync that misses the token multicasts a join about ten times a second, and so does each
 corosync that hears a join. No library reports that state, so a thread watches corosync's counter of
-joins, and then listens to the joins. The host decides about the silent nodes.
+joins, and then listens to the joins. The host, or a machine's warden, decides.
 """
 
 from __future__ import annotations

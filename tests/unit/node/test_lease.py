@@ -44,3 +44,18 @@ def test_a_founder_gives_way_to_a_lease_that_changes(leases, active):
         assert await leases[1].found(lambda _: leases[active - 1].write(held=True)) == {active}
 
     asyncio.run(play())
+
+
+def test_only_a_node_that_runs_renews_its_lease(leases):
+    async def play():
+        for lease in leases:
+            await lease.write(held=True)
+        assert not await leases[0].list_renewing()
+        renewing = asyncio.create_task(leases[2].renew())
+        async with asyncio.timeout(60):
+            while not (nodes := await leases[0].list_renewing()):
+                pass
+        renewing.cancel()
+        assert nodes == {3}
+
+    asyncio.run(play())

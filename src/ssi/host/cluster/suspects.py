@@ -11,32 +11,10 @@ from collections.abc import Mapping
 
 from ssi.common import totem
 from ssi.common.arbiter import Arbiter, Verdict
+from ssi.common.silence import Silence
 from ssi.host.uml.activity import Activity, Doing
 
-STEP_S = 1.5
-"""The most that one report counts. A longer gap means that the witness or the host stood still."""
-
 CUT_OFF = "the network came apart, and another side goes on"
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Silence:
-    """How long one node, the witness, has missed another."""
-
-    at_s: float
-    cpu_s: float
-    waited_s: float = 0
-    ran_s: float = 0
-    """The part of `waited_s` in which the host did not keep the missed node from running."""
-
-    def extend(self, now_s: float, activity: Activity, *, has_spoken: bool) -> Silence:
-        """Return the silence after another report. A node that has spoken to the host has run."""
-        step_s = min(now_s - self.at_s, STEP_S)
-        if has_spoken or activity.doing is Doing.IDLE:
-            ran_s = step_s
-        else:
-            ran_s = min(max(0, activity.cpu_s - self.cpu_s), step_s)
-        return Silence(now_s, activity.cpu_s, self.waited_s + step_s, self.ran_s + ran_s)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -96,7 +74,8 @@ class Suspects:
         if has_spoken and witness in self._heard[node]:
             # Both run, and the network carries: the witness has only dropped joins.
             return Silence(now_s, activity.cpu_s)
-        return silence.extend(now_s, activity, has_spoken=has_spoken)
+        could_run = has_spoken or activity.doing is Doing.IDLE
+        return silence.extend(now_s, activity.cpu_s, could_run=could_run)
 
     def _decide(self, witness: int, node: int, silence: Silence) -> Decision | None:
         is_overdue = silence.waited_s >= self._waiting_s

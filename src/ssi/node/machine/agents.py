@@ -115,15 +115,20 @@ async def is_poisoned(device: str, node: int) -> bool:
     return any(slot.split()[1:3] == [f"node{node}", "off"] for slot in slots.splitlines())
 
 
+async def read_timeout(device: str, name: str) -> int:
+    """Return the seconds of sbd's `watchdog` or `msgwait`; raises SsiError."""
+    found = re.search(rf"\({name}\) *: (\d+)", await _run("sbd", "-d", device, "dump"))
+    if not found:
+        raise SsiError(f"sbd names no {name} for {device}")
+    return int(found[1])
+
+
 async def _poison(device: str, node: int) -> None:
     """Return when "off" has been in a node's slot for longer than its watchdog allows.
 
     `sbd message` waits and exits with 0 even if its write has failed, so only the slot counts.
     """
-    found = re.search(r"\(msgwait\) *: (\d+)", await _run("sbd", "-d", device, "dump"))
-    if not found:
-        raise SsiError(f"sbd names no msgwait for {device}")
-    wait_s, write_s = int(found[1]), 1
+    wait_s, write_s = await read_timeout(device, "msgwait"), 1
     while not await is_poisoned(device, node):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(write_s):

@@ -17,6 +17,9 @@ from ssi.common.machine import Bmc
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural
 
+QUIET_S = 1.5
+"""Three reports are missing."""
+
 
 class Rank(enum.StrEnum):
     """A node's rights."""
@@ -57,6 +60,8 @@ class Council:
         """Within `turn_s`, a side notices a split, and its victims stop."""
         self.own = own
         self.others: dict[int, Report] = {}
+        self.fallen: set[int] = set()
+        """The dead nodes that the ring still has."""
         self._turn_s = turn_s
         self._heard_s: dict[int, float] = {}
         self._met: set[int] = set()
@@ -74,6 +79,7 @@ class Council:
         elif known and known.number > report.number:
             return
         self.others[report.node], self._heard_s[report.node] = report, now_s
+        self.fallen.discard(report.node)
         for node, death in report.deaths.items():
             self.bury(node, death)
         if report.phase == "left":
@@ -84,6 +90,7 @@ class Council:
         self._ended.add(death.boot)
         if node in self.others and self.others[node].boot == death.boot:
             del self.others[node]
+            self.fallen.add(node)
             self._met.discard(node)
             self._suspects.pop(node, None)
         elif node in self.own.deaths:
@@ -100,11 +107,17 @@ class Council:
             return node in self.own.deaths
         return self.others[node].rank is Rank.JOINER and not self._is_silent(node, now_s)
 
+    def list_quiet(self, now_s: float) -> set[int]:
+        """Return the nodes whose reports are missing, and which are no suspects yet."""
+        unsuspected = self.others.keys() - self._suspects.keys()
+        return {node for node in unsuspected if now_s - self._heard_s[node] > QUIET_S}
+
     def _is_silent(self, node: int, now_s: float) -> bool:
         return now_s - self._heard_s[node] > self._turn_s / 4
 
     def look(self, ring: frozenset[int], now_s: float) -> None:
         """Compare corosync's ring with the reports."""
+        self.fallen &= ring
         self._met |= ring & self.others.keys()
         for node in self.others.keys() - ring:
             # ssid may have reported no ring with that node, although the DLM has met the node.

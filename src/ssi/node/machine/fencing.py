@@ -22,6 +22,7 @@ logger = logging.getLogger(__name__)
 
 SOCKET = "/run/warden/fence"
 CHECK_S = 3.0
+POWER_S = 1.0
 SLOT_S = 2.0
 """A fence waits at most so long for this node's slot: a BMC works without the disk."""
 
@@ -75,14 +76,35 @@ class Fencing:
             )
 
         checking = asyncio.create_task(_check_bmc(other.node, other.bmc)) if other.bmc else None
+        watching = asyncio.create_task(self._watch_power(other, checking)) if checking else None
         try:
             await self._changes.wait_for(is_victim)
             await self._obey_slot()
             logger.warning("node%d does not answer, and is fenced", other.node)
             await agents.fence(other.node, checking, self._sbd)
         finally:
-            if checking:
-                checking.cancel()
+            for task in filter(None, (checking, watching)):
+                task.cancel()
+        self._bury(other)
+
+    async def _watch_power(self, other: Report, checking: asyncio.Task[Bmc]) -> None:
+        """Confirm the death of a quiet machine whose power is off: that needs no turn.
+
+        A suspect is not watched: another side's fence would change the order of the turns.
+        """
+        bmc = await checking
+        while True:
+            await self._changes.wait_for(
+                lambda: other.node in self._council.list_quiet(time.monotonic())
+            )
+            with contextlib.suppress(OSError, SsiError):
+                if await agents.is_off(bmc):
+                    logger.warning("the BMC confirms node%d's death: the power is off", other.node)
+                    self._bury(other)
+                    return
+            await asyncio.sleep(POWER_S)
+
+    def _bury(self, other: Report) -> None:
         self._council.bury(other.node, Death(other.boot))
         self._changes.tell()
 

@@ -58,6 +58,15 @@ class Lease:
         others = set(range(1, MAX_NODE + 1)) - {self._node}
         return {node: _RECORD.unpack_from(blocks, node * BLOCK) for node in others}
 
+    async def _list_changed(self, first: dict[int, tuple[bool, bytes, int]]) -> set[int]:
+        return {node for node, one in (await self._read_others()).items() if one != first[node]}
+
+    async def list_renewing(self) -> set[int]:
+        """Return the other nodes that write their leases within the time of one renewal."""
+        first = await self._read_others()
+        await asyncio.sleep(self._renew_s)
+        return await self._list_changed(first)
+
     async def found(self, fence: Callable[[int], Awaitable[None]]) -> set[int]:
         """Try to become the only holder; return the nodes that prevent this.
 
@@ -65,15 +74,11 @@ class Lease:
         """
         await self.write(held=True)
         first = await self._read_others()
-
-        async def list_changed() -> set[int]:
-            return {node for node, one in (await self._read_others()).items() if one != first[node]}
-
         if holders := [node for node, (held, _, _) in first.items() if held]:
             await asyncio.sleep(STALE_RENEWALS * self._renew_s)
-            if not await list_changed():
+            if not await self._list_changed(first):
                 await asyncio.gather(*map(fence, holders))
         # A read of many blocks is not atomic, and a holder may have admitted a node meanwhile.
-        if changed := await list_changed():
+        if changed := await self._list_changed(first):
             await self.write(held=False)
         return changed

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import tty
 from pathlib import Path
@@ -49,7 +50,7 @@ def _is_alone(machine: Machine) -> bool:
 
 
 async def _prepare(machine: Machine) -> Warden:
-    boot, lease = BOOT_ID.read_text().strip(), None
+    boot, lease, watchdog_s = BOOT_ID.read_text().strip(), None, math.inf
     network.open_interconnect(machine)
     if machine.outside:
         network.open_outside(machine.outside)
@@ -57,11 +58,12 @@ async def _prepare(machine: Machine) -> Warden:
         lease = Lease(disk.leases, machine.node, boot)
         await lease.write(held=False)
         await agents.start_sbd(disk.sbd, machine.node)
+        watchdog_s = await agents.read_timeout(disk.sbd, "watchdog")
     # Like a serial line, a terminal that stays open here survives a restart of ssid.
     ours, theirs = os.openpty()
     tty.setraw(theirs)
     own = Report(machine.node, boot, bmc=machine.bmc, alone=_is_alone(machine))
-    warden = Warden(machine, own, await wrap_line(ours), lease)
+    warden = Warden(machine, own, await wrap_line(ours), lease, watchdog_s)
     _publish_settings(machine, os.ttyname(theirs))
     return warden
 

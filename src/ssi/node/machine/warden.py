@@ -25,6 +25,8 @@ from ssi.node.machine.council import Council, Death, Rank, Report
 from ssi.node.machine.fencing import Fencing
 from ssi.node.machine.gossip import Gossip
 from ssi.node.machine.lease import Lease
+from ssi.node.machine.network import send_leave
+from ssi.node.machine.patience import Patience
 
 logger = logging.getLogger(__name__)
 
@@ -38,18 +40,23 @@ NO_JOURNAL = "no-journal"
 
 
 class Warden:
-    """Admits this machine, and tells ssid of confirmed deaths."""
+    """Admits this machine, takes silent machines out of the ring, and tells ssid of deaths."""
 
-    def __init__(self, machine: Machine, own: Report, line: Line, lease: Lease | None) -> None:
+    def __init__(
+        self, machine: Machine, own: Report, line: Line, lease: Lease | None, watchdog_s: float
+    ) -> None:
         charter = machine.charter
         self._key = derive_key(charter.secret, "ics")
         self._sbd = charter.disk.sbd if charter.disk else None
         self._line = line
         self._lease = lease
         self._council = Council(own, turn_s=2 * (charter.token_ms / 1000 + agents.HEAD_START_S))
+        self._patience = Patience(self._council, charter.token_ms, watchdog_s)
         self._gossip = Gossip(machine.node)
         self._changes = Changes()
         self._ring: frozenset[int] = frozenset()
+        self._ring_number = 0
+        self._given_up: set[int] = set()
         self._told: set[Death] = set()
         self.going = ""
         """How this machine is to end: poweroff, halt or reboot."""
@@ -64,6 +71,7 @@ class Warden:
             )]  # fmt: skip
             if self._lease:
                 tasks.append(group.create_task(self._lease.renew()))
+                tasks.append(group.create_task(self._watch_leases(self._lease)))
             await self._changes.wait_for(lambda: bool(self.going))
             try:
                 async with asyncio.timeout(LEAVE_S):
@@ -87,6 +95,14 @@ class Warden:
     async def _hear_wardens(self) -> None:
         async for report in self._gossip.listen():
             self._council.hear(report, time.monotonic())
+            self._patience.saw_running(report.node, time.monotonic())
+
+    async def _watch_leases(self, lease: Lease) -> None:
+        """A quiet machine that renews its lease is cut off, and does not stand still."""
+        while True:
+            await self._changes.wait_for(lambda: bool(self._council.list_quiet(time.monotonic())))
+            for node in await lease.list_renewing():
+                self._patience.saw_running(node, time.monotonic())
 
     async def _watch(self) -> None:
         council = self._council
@@ -101,6 +117,8 @@ class Warden:
                 raise SsiError("the last node with the root has gone during this boot")
             self._report()
             self._tell_deaths()
+            if fallen := council.fallen & self._ring:
+                send_leave(council.own.node, self._ring_number, fallen)
             await asyncio.sleep(TELL_S)
 
     def _tell_deaths(self) -> None:
@@ -167,6 +185,15 @@ class Warden:
         async for message in self._line.messages():
             self._take(message)
 
+    def _hear_silence(self, heard: frozenset[int]) -> None:
+        gone = self._patience.report(self._ring, heard, time.monotonic())
+        for node in self._ring.intersection(gone) - self._given_up:
+            self._given_up.add(node)
+            logger.warning("node%d is given up: %s", node, gone[node])
+        if gone:
+            # Without a ring's number, the leave cannot break a ring that has formed meanwhile.
+            send_leave(self._council.own.node, 0, gone)
+
     def _take(self, message: Message) -> None:
         match message.get("is"):
             case "hello":
@@ -175,6 +202,11 @@ class Warden:
                 self._told.clear()
             case "view":
                 self._ring = frozenset(wire.get_ints(message, "members", 1, MAX_NODE))
+                self._ring_number = wire.get_int(message, "ring", 0, (1 << 64) - 1)
+                self._patience.forget()
+                self._given_up.clear()
+            case "silence":
+                self._hear_silence(frozenset(wire.get_ints(message, "heard", 1, MAX_NODE)))
             case "phase":
                 phase = wire.get_text(message, "name")
                 logger.info("phase %s", phase)
