@@ -320,7 +320,9 @@ class Leveller:
                     return
                 if await self._try(Move(job, node, 0.0), here, Cause.LEAVING):
                     return
-            except (SsiError, ProcessLookupError) as error:
+            except ProcessLookupError:
+                return
+            except SsiError as error:
                 logger.info("process %d does not go to node%d: %s", pid, node, error)
 
     # -- why -------------------------------------------------------------------------------------
