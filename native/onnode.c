@@ -252,16 +252,22 @@ static void take_over_signals(void)
 	set_ignored(SIG_DFL);
 }
 
-static void give_back_signals(void)
+/* The notice survives an exec, and would kill the next program of this process. */
+static void replace_death_notice(uint32_t number)
 {
 	const uint64_t notice = (uint64_t)1 << (DEATH_NOTICE - 1);
 	const struct timespec now = { 0 };
 
-	set_ignored(SIG_IGN);
-	(void)prctl(PR_SET_PDEATHSIG, (unsigned long)hello.death_signal);
-	/* The parent may have ended meanwhile, and a pending notice would kill the command. */
+	(void)prctl(PR_SET_PDEATHSIG, (unsigned long)number);
+	/* The parent may have ended meanwhile. */
 	while (syscall(__NR_rt_sigtimedwait, &notice, NULL, &now, sizeof(notice)) > 0)
 		;
+}
+
+static void give_back_signals(void)
+{
+	set_ignored(SIG_IGN);
+	replace_death_notice(hello.death_signal);
 	if (hello.death_signal && (orphaned || getppid() != parent))
 		(void)kill(getpid(), (int)hello.death_signal);
 	(void)syscall(__NR_rt_sigprocmask, SIG_SETMASK, &hello.blocked, NULL, sizeof(uint64_t));
@@ -388,6 +394,8 @@ static void come_home(const unsigned char *words, size_t length, bool keeps)
 		}
 		(void)waitpid(between, NULL, 0);
 	}
+	/* CRIU restores the process's own death signal only if it has one. */
+	replace_death_notice(0);
 	execv(program, arguments);
 	(void)kill(getpid(), SIGKILL);
 }

@@ -185,6 +185,18 @@ def test_children_of_one_that_is_killed_are_orphans(trio: Cluster, parent: Paren
         wait_until(functools.partial(is_orphan, trio, 2, child), "init is its parent")
 
 
+def test_a_child_in_the_place_of_its_ghost_outlives_its_parent(trio: Cluster, parent: Parent):
+    """A ghost and a placeholder ask the kernel for a signal at their parent's end."""
+    at_home, follower = parent.fork(), parent.fork()
+    move(trio, at_home, 3, 1)
+    move(trio, parent.pid, 2)
+    move(trio, follower, 2)
+    trio.run(1, "kill", "-KILL", parent.pid)
+    for child in at_home, follower:
+        wait_until(functools.partial(is_orphan, trio, 2, child), "init is its parent")
+        trio.run(3, "sh", "-c", f"grep -q '^State:.S' /proc/{child}/status")
+
+
 MOVES_IN_A_STORM = """\
 import os, signal, subprocess, time
 storm = [
