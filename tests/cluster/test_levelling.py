@@ -202,7 +202,7 @@ def test_make_uses_all_nodes(calm_trio: Cluster) -> None:
     assert set(said.split()[1:]) == ALL
 
 
-# Begins three busy children when it gets a signal.
+# Begins three children when it gets a signal; each is busy once it has got that signal too.
 PARENT = """
 import os, signal
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
@@ -211,13 +211,15 @@ os.dup2(2, 1)
 signal.sigwait({signal.SIGUSR1})
 for _ in range(3):
     if not os.fork():
+        signal.sigwait({signal.SIGUSR1})
         while True:
             pass
 signal.pause()
 """
 
 
-def test_children_keep_their_parent(calm_trio: Cluster) -> None:
+@pytest.mark.parametrize("parents_node", ["3", *slowly("2")])
+def test_children_keep_their_parent(calm_trio: Cluster, parents_node: str) -> None:
     begin = '(SSI_LOADLEVEL=1 setsid python3 -c "$0" </dev/null 2>/dev/null &) | cat'
     parent = calm_trio.run(1, "sh", "-c", begin, PARENT).strip()
 
@@ -225,16 +227,23 @@ def test_children_keep_their_parent(calm_trio: Cluster) -> None:
         found = calm_trio.try_run(1, "ps", "-o", "pid=", "--ppid", parent)  # fails with none
         return [int(pid) for pid in found.out.split()]
 
+    def move(node: str) -> None:
+        wait_until(lambda: calm_trio.try_run(1, "migrate", node, parent).status == 0, "it moves")
+
+    pids = []
     try:
-        wait_until(lambda: calm_trio.try_run(1, "migrate", "2", parent).status == 0, "it moves")
+        move("2")
         calm_trio.run(1, "kill", "-USR1", parent)
         wait_until(lambda: len(list_children()) == 3, "they have begun")
         pids = list_children()
+        move(parents_node)
+        calm_trio.run(1, "kill", "-USR1", *map(str, pids))
         # Node 1 has the parent's ghost, and could have no parent for them.
-        wait_until(lambda: sorted(find_nodes(calm_trio, pids)) == [2, 2, 3], "one goes to node3")
+        wait_until(lambda: set(find_nodes(calm_trio, pids)) != {2}, "one goes")
+        assert set(find_nodes(calm_trio, pids)) <= {2, 3}
         assert set(list_children()) == set(pids)
     finally:
-        calm_trio.run(1, "kill", "-9", parent, *map(str, list_children()))
+        calm_trio.run(1, "kill", "-9", parent, *map(str, pids))
 
 
 @pytest.mark.parametrize("by", ["clusternode_shutdown", *slowly("ssi stop")])

@@ -162,10 +162,12 @@ class Leveller:
     def _leaves_parent(self, move: Move) -> bool:
         """Tell whether a process would go to the node that has its parent's ghost.
 
-        That node can have no stand-in for the parent, so the process would get another parent.
+        That node can have no stand-in for the parent, so the process would get another parent,
+        unless its own ghost is there. The parent here may be a body, a remnant or a stand-in.
         """
-        parent = self._space.places.bodies.find(parent_of(move.job.pid))
-        return parent is not None and parent.home == move.node
+        body = self._space.places.bodies.find(move.job.pid)
+        goes_home = body is not None and body.home == move.node
+        return origin_of(parent_of(move.job.pid)) == move.node and not goes_home
 
     async def _may_move(self, pid: int) -> bool:
         """Tell whether a process is levelled and has no obstacle; if not, skip it for a while."""
