@@ -296,6 +296,37 @@ def test_a_failed_move_resets_no_client_on_the_servers_node(trio: Cluster, addre
         assert client.returncode == 0
 
 
+SAME_PORT = (
+    CONNECTED
+    + """
+import subprocess
+line.close()
+pid, second, third = sys.argv[3:]
+for node in second, third:
+    with socket.socket() as line:
+        line.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        line.bind(("", 20000))
+        line.connect((sys.argv[1], int(sys.argv[2])))
+        if node == second:
+            subprocess.run(["migrate", second, pid], check=True)
+        line.sendall(b"on\\n")
+        print(line.recv(100).decode(), end="")
+        line.shutdown(socket.SHUT_WR)
+        assert not line.recv(100)
+    subprocess.run(["migrate", third, pid], check=True)
+"""
+)
+
+
+def test_a_new_client_has_the_port_of_a_connection_that_moved(trio: Cluster) -> None:
+    """The director remembers a closed connection and its node for two minutes."""
+    director = int(trio.nodes()[1]["init_node"])
+    first, second = {1, 2, 3} - {director}
+    with serving(trio, first, 7014) as pid:
+        words = CLUSTER_ADDRESS, "7014", pid, str(second), str(director)
+        assert trio.python(second, SAME_PORT, *words) == f"on node{second}\non node{director}\n"
+
+
 @pytest.mark.slow
 def test_the_director_dies_from_where_it_has_come(trio: Cluster) -> None:
     """One death takes the server's former node, the server's ghost and the director."""

@@ -100,6 +100,13 @@ class Served:
         """Lead each of these connections to its node, and wait until the kernel does so."""
         if not connections:
             return
+        # The kernel ties a connection only to a node in the table. Without that tie, a later
+        # client with the same port would be led to the node even if no server is there.
+        table = self._ipvs.read()
+        ends = {(PORTS.unpack(one[-PORTS.size :])[1], node) for one, node in connections}
+        for number, node in ends:
+            if (port := Port(protocol, number)) in table and node not in table[port]:
+                self._ipvs.lead(port, node, 0)
         self._ipvs.know(self._interface, connections, protocol)
         wanted = set(connections)
         await wait_until(
