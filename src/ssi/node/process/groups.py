@@ -45,6 +45,8 @@ class Groups:
         """The numbers that each node has reported since this node last asked."""
         self._told: set[int] = set()
         """Foreign numbers whose homes know that this node uses them."""
+        self._listings = 0
+        """The number of this node's answers to homes, each of which may make a home forget."""
         self._changes = Changes()
         with contextlib.suppress(FileNotFoundError):
             self._used.update((node, set(used)) for node, used in json.loads(read_text(FILE)))
@@ -71,13 +73,16 @@ class Groups:
             numbers = [number for number in new if origin_of(number) == home]
             # A home that is down asks after its return.
             with contextlib.suppress(SsiError):
+                listings = self._listings
                 await self._asking.ask(home, "groups-used", {"numbers": numbers})
-                self._told.update(numbers)
+                if listings == self._listings:
+                    self._told.update(numbers)
 
     async def _answer_list(self, call: Call) -> Message:
         await self._bodies.ready.wait()
         used = self._list_foreign()
         self._told &= used
+        self._listings += 1
         return {"numbers": [number for number in used if origin_of(number) == call.node]}
 
     # -- at home ---------------------------------------------------------------------------------
