@@ -7,6 +7,7 @@ addresses.
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import struct
 from pathlib import Path
@@ -51,6 +52,10 @@ async def prepare(interface: str) -> None:
     (SYSCTL / "ip_forward").write_text("1")
     # A client whose node has died gets a reset when the client sends again.
     (SYSCTL / "vs/expire_nodest_conn").write_text("1")
+    # While IPVS resizes its table, a queued client's old entry hides the entry that replaces it.
+    # With 16 connections for each bucket, the table first grows at thousands of connections.
+    with contextlib.suppress(FileNotFoundError):  # an older kernel's table has one size
+        (SYSCTL / "vs/conn_lfactor").write_text("4")
     await run("ip", "link", "set", DUMMY, "up")
 
 
