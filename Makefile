@@ -14,6 +14,7 @@ STAMP := $(VENV)/.stamp-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.ve
 PACKAGES := src/ssi/host/packages.txt
 XTERM := src/ssi/web/static/xterm
 PYTEST := $(VENV)/bin/python -P -m pytest
+RUN_TESTS := $(VENV)/bin/python -P tools/run_tests.py
 # Clusters wait more than they compute: four at once keep two processors busy.
 WORKERS ?= 4
 SEED ?= 1
@@ -72,10 +73,9 @@ demo: setup
 check: $(STAMP)
 	$(PYTEST) -m 'not slow' tests/lint tests/unit
 
-# A shared machine may stand still for longer than a watchdog allows, so a failed run is repeated once.
 check-machines: ALSO = machines
 check-machines: setup
-	$(PYTEST) -x -m 'not slow' tests/machines || $(PYTEST) -x -m 'not slow' tests/machines
+	$(RUN_TESTS) tests/machines -x -m 'not slow'
 
 check-cluster: $(STAMP)
 	$(PYTEST) -m 'cluster and not slow' tests
@@ -94,7 +94,7 @@ test: setup
 	bin/ssi doctor || true
 	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
 	bin/ssi build all
-	$(VENV)/bin/python -P tools/test_clusters.py $(WORKERS)
+	$(RUN_TESTS) tests/cluster -m 'not slow' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
 
 # -- installing --------------------------------------------------------------------------------
 

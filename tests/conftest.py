@@ -1,56 +1,27 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A time limit that holds in every phase of a test, and facts about the machine."""
+"""A time limit that holds in every phase of a test, and a record of the host's pauses."""
 
 from __future__ import annotations
 
 import signal
-import threading
-import time
+from pathlib import Path
 
 import pytest
 
-LOOK_S = 0.05
-PAUSE_S = 0.5
+from support.pauses import Pauses
+
 AGAIN_S = 30
 
 
-class Pauses:
-    """Times in which the machine did not run this process, though it wanted to; seconds."""
-
-    def __init__(self) -> None:
-        self.seen: list[float] = []
-        self._ended = threading.Event()
-        self._thread = threading.Thread(target=self._look, daemon=True)
-        self._thread.start()
-
-    def _look(self) -> None:
-        began = time.monotonic()
-        while not self._ended.wait(LOOK_S):
-            now = time.monotonic()
-            if now - began > PAUSE_S:
-                self.seen.append(now - began)
-            began = now
-
-    def end(self) -> None:
-        """Stop watching for pauses."""
-        self._ended.set()
-        self._thread.join()
-
-
-PAUSES = pytest.StashKey[Pauses]()
+def pytest_addoption(parser):
+    parser.addoption("--excuses", type=Path, help="record which failures may run again, as JSON")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     # A shell's background job ignores these, and the tests' commands would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
-    if not hasattr(config, "workerinput"):
-        config.stash[PAUSES] = Pauses()
-
-
-def pytest_unconfigure(config: pytest.Config) -> None:
-    if pauses := config.stash.get(PAUSES, None):
-        pauses.end()
+    config.pluginmanager.register(Pauses(config))
 
 
 LIMIT = pytest.StashKey[object]()
@@ -71,14 +42,3 @@ def pytest_runtest_teardown(item):
     """Give the teardown a new limit: pytest-timeout drops the limit when a test fails."""
     if settings := item.stash.get(LIMIT, None):
         item.config.hook.pytest_timeout_set_timer(item=item, settings=settings)
-
-
-def pytest_terminal_summary(
-    terminalreporter: pytest.TerminalReporter, config: pytest.Config
-) -> None:
-    """Say how often the machine stood still: a test may miss a deadline by that."""
-    if seen := config.stash[PAUSES].seen:
-        terminalreporter.write_line(
-            f"The machine stood still {len(seen)} times, for {max(seen):.1f} s at most: "
-            "a test may have missed its deadline by that."
-        )
