@@ -283,6 +283,26 @@ def test_nobody_is_refused(trio: Cluster, address: str) -> None:
         assert int(said) > len(ROUND)
 
 
+# Has IPVS rebuild its table again and again, until its input ends.
+RESIZES = """
+import pathlib, select, sys
+factor = pathlib.Path("/proc/sys/net/ipv4/vs/conn_lfactor")
+usual = factor.read_text()
+print("resizes", flush=True)
+while not select.select([sys.stdin], [], [], 0.001)[0]:
+    factor.write_text("1")
+    factor.write_text(usual)
+"""
+
+
+def test_nobody_is_refused_while_the_directors_table_is_resized(trio: Cluster) -> None:
+    """A queued client gets a new entry in the table, and must not find its old entry."""
+    director = int(trio.nodes()[1]["init_node"])
+    with trio.start(director, *PYTHON, RESIZES) as resizes:
+        assert read_line(resizes) == "resizes"
+        test_nobody_is_refused(trio, CLUSTER_ADDRESS)
+
+
 @EACH_ADDRESS
 def test_a_failed_move_resets_no_client_on_the_servers_node(trio: Cluster, address: str) -> None:
     """A queued handshake must pass the director, which gets the client's later packets."""

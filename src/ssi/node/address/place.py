@@ -52,7 +52,7 @@ async def prepare(interface: str) -> None:
     (SYSCTL / "ip_forward").write_text("1")
     # A client whose node has died gets a reset when the client sends again.
     (SYSCTL / "vs/expire_nodest_conn").write_text("1")
-    # While IPVS resizes its table, a queued client's old entry hides the entry that replaces it.
+    # Without ipvs-hide-replaced.patch a resize of the table can reset a client of a moving server.
     # With 16 connections for each bucket, the table first grows at thousands of connections.
     with contextlib.suppress(FileNotFoundError):  # an older kernel's table has one size
         (SYSCTL / "vs/conn_lfactor").write_text("4")
