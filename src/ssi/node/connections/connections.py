@@ -268,8 +268,10 @@ class Connections:
             self._arrivals.spawn(self._wait_opened(move, its.source))
 
     async def _wait_opened(self, move: str, source: int) -> None:
-        with contextlib.suppress(SsiError):
+        try:
             await self._asking.ask(source, "connections-opened", {"move": move})
+        except SsiError as error:
+            logger.warning("node%d may still queue clients of a moved server: %s", source, error)
 
     @_surviving()
     async def refuse(self, move: str) -> None:
@@ -335,7 +337,8 @@ class Connections:
     async def _answer_opened(self, call: Call) -> Message:
         """Answer when this node has released the clients of a process that has moved away."""
         move = wire.get_text(call.body, "move")
-        await wait_until(lambda: move not in moving.list_moves(), within_s=TAKES_OVER_S)
+        if not await wait_until(lambda: move not in moving.list_moves(), within_s=TAKES_OVER_S):
+            raise SsiError(f"the director has not answered for {TAKES_OVER_S:.0f} s")
         return {}
 
     # -- packets ---------------------------------------------------------------------------------
