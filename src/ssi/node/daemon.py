@@ -6,7 +6,16 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from ssi.node import daemonlogs, features, health, kernellog, nodefiles, standstill, withdrawal
+from ssi.node import (
+    daemonlogs,
+    features,
+    health,
+    heap,
+    kernellog,
+    nodefiles,
+    standstill,
+    withdrawal,
+)
 from ssi.node.address.service import ClusterAddress
 from ssi.node.applets.api import Api
 from ssi.node.applets.fastnode import Fastnode
@@ -139,6 +148,7 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
             kernellog.follow(log, at_end=restarted), health.beat(host),
             standstill.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
             ics.run(), keep_running("the clock", Clocks(cluster, ics).run), local.run(), disk.run(),
+            heap.trim(),
         ):  # fmt: skip
             group.create_task(service)
         opening = group.create_task(open_node())

@@ -57,9 +57,11 @@ def main() -> int:
     import asyncio  # noqa: PLC0415
 
     from ssi.node.daemon import run  # noqa: PLC0415
+    from ssi.node.heap import use_one_arena  # noqa: PLC0415
     from ssi.node.logs import set_up_logging  # noqa: PLC0415
     from ssi.node.loop import Loop  # noqa: PLC0415
 
+    use_one_arena()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()

@@ -37,7 +37,8 @@ QUIET_S = 10.0
 """ssid closes the processes' files after this time without a request."""
 
 SLOW_S = 1.0
-REMEMBERED = 10000
+REMEMBERED = 1000
+"""A reader that has missed more ends of processes gets all rows."""
 
 
 class _Watched:

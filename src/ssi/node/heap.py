@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""ssid's heap in the C library, which by itself keeps the memory of each past peak."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+
+TRIM_S = 10.0
+
+_M_ARENA_MAX = -8
+_libc = ctypes.CDLL(None)
+
+
+def use_one_arena() -> None:
+    """Let all threads share one arena; call this before the first thread starts.
+
+    Each further arena keeps its own peak, and only the thread with Python's lock allocates.
+    """
+    _libc.mallopt(_M_ARENA_MAX, 1)
+
+
+async def trim() -> None:
+    """Give the free pages of the heap back to the kernel, until cancelled."""
+    while True:
+        await asyncio.sleep(TRIM_S)
+        _libc.malloc_trim(ctypes.c_size_t(0))
