@@ -86,7 +86,7 @@ def find_leftovers(cluster: Cluster) -> Iterator[str]:
 
 def describe(cluster: Cluster) -> Iterator[str]:
     """Yield each node's processes and ssid's records, as far as the node answers."""
-    records = f"cd /run/ssi; grep -rs '' {RECORDS} | cut -c -2000"
+    records = f"cd /run/ssi; grep -rs '' {RECORDS} groups | cut -c -2000"
     for node in cluster.nodes():
         for script, ramdisk in (f"SSI_PROC=local {PROCESSES}", False), (records, True):
             with contextlib.suppress(subprocess.TimeoutExpired, UnicodeError):
