@@ -165,6 +165,17 @@ def test_what_is_restarted_moves_and_is_saved_again(trio: Cluster) -> None:
     counting.kill()
 
 
+def test_restart_ends_with_a_process_that_has_moved_on(trio: Cluster) -> None:
+    counting = count(trio, 1, "moved")
+    counting.save(1, "/srv/moved", "--kill")
+    reached = counting.last()[0]
+    restart(trio, 2, "/srv/moved")
+    counting.await_more(2, reached)
+    trio.run(1, "migrate", "3", counting.pid)
+    trio.run(1, "kill", counting.pid)
+    assert trio.run(3, "sh", "-c", "while ! cat /srv/moved.end; do sleep 0.1; done 2>&-") == "7\n"
+
+
 def test_a_job_of_a_shell(trio: Cluster, shell: Terminal) -> None:
     shell.type("python3 /root/echo.py\r")
     shell.expect(r"\d+ node1\r\n")

@@ -377,3 +377,33 @@ def test_a_node_dies(trio: Cluster) -> None:
     wait_until(lambda: is_orphan(trio, 1, stays), "init is its parent")
     trio.run(1, "kill", stays)
     parent.end()
+
+
+def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
+    """While the home is down a child only follows its parent. Later its new ghost reports."""
+    trio.restore(1, 2, 3)
+    parent = Parent(trio)
+    move(trio, parent.pid, 2)
+    left, unreaped, from_remnant, at_home = children = [parent.fork() for _ in range(4)]
+    for pid in parent.pid, *children:
+        move(trio, pid, 3)
+    trio.crash(2)
+    wait_until(lambda: trio.run(3, "cluster") == "1,3\n", "node 3 misses node 2")
+    refused = trio.try_run(1, "migrate", "1", left)
+    assert (refused.status, "its home is down" in refused.err) == (1, True), refused
+    trio.restore(1, 2, 3)
+    move(trio, left, 1)
+    trio.run(2, "kill", left)
+    assert parent.wait(left) == signal.SIGTERM
+    move(trio, unreaped, 1)
+    trio.run(2, "kill", "-KILL", unreaped)
+    wait_until(lambda: trio.try_run(2, "kill", "-0", unreaped).status, "its ghost has ended")
+    move(trio, parent.pid, 1)
+    assert parent.wait(unreaped) == signal.SIGKILL
+    move(trio, from_remnant, 2, 3)
+    move(trio, at_home, 2)
+    for child in from_remnant, at_home:
+        trio.run(2, "kill", child)
+        assert parent.wait(child) == signal.SIGTERM
+    parent.end()
+    check_empty(trio)

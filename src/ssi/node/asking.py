@@ -48,10 +48,15 @@ class Asking:
         state = self._cluster.known
         return state is None or node in state.view.alive
 
+    @property
+    def is_leaving(self) -> bool:
+        """Whether this node is leaving the cluster."""
+        view = self._cluster.state.view
+        return view.state_of(self.node) in {NodeState.SHUTDOWN, NodeState.GOINGDOWN}
+
     def check_stays(self) -> None:
         """Raise SsiError if this node is leaving: a process that came now would end with it."""
-        view = self._cluster.state.view
-        if view.state_of(self.node) in {NodeState.SHUTDOWN, NodeState.GOINGDOWN}:
+        if self.is_leaving:
             raise SsiError(f"node{self.node} is not up: the node is leaving the cluster")
 
     async def ask(

@@ -113,6 +113,7 @@ class ProcessSpace:
             group.create_task(self.porter.run())
             group.create_task(self.listener.run(self.launcher))
             await self.bodies.run()
+            self.ghosts.take_over_held()
             self._pagers.take_over()
             await self._arrivals.take_over()
             await self.departures.take_over()

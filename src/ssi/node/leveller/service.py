@@ -29,6 +29,7 @@ from ssi.node.leveller.setting import find_setting, restore_setting
 from ssi.node.leveller.subjects import Registered, is_subject, is_users
 from ssi.node.migration import criu
 from ssi.node.migration.criu import CannotMove
+from ssi.node.migration.members import put_in_order
 from ssi.node.migration.obstacles import check_right, raise_refusal
 from ssi.node.pids import RANGE, origin_of
 from ssi.node.process.caller import MAX_PID, Caller
@@ -305,7 +306,8 @@ class Leveller:
     def _list_users(self) -> list[int]:
         hidden = self._space.places.hidden
         pids = {int(name) for name in filter(str.isdigit, _list_proc())} - hidden
-        return sorted(pid for pid in pids if pid >= RANGE and is_users(pid))
+        parents = {pid: parent_of(pid) for pid in pids if pid >= RANGE and is_users(pid)}
+        return put_in_order(parents, leader=0)
 
     async def _send_away(self, pid: int) -> None:
         """Offer a process to each other member in turn, the least loaded first."""

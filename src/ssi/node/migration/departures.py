@@ -237,6 +237,7 @@ class Departures:
             if looks == LOOKS or not await _have_executed(departure.pid):
                 raise CannotMove("; ".join(found), number=errno.EBUSY)
             looks += 1
+        self._handover.check_parent(departure)
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")

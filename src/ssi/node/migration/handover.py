@@ -193,12 +193,20 @@ class Handover:
 
     # -- the process leaves ----------------------------------------------------------------------
 
+    def check_parent(self, departure: Departure) -> None:
+        """Raise CannotMove if no node would report the end of the moved process to its parent."""
+        body = departure.body
+        if body and not body.home and self._family.needs_ghost(departure.pid, departure.target):
+            reason = "its home is down, and so the process can only follow its parent"
+            raise CannotMove(reason, number=errno.EHOSTDOWN)
+
     async def decide(self, departure: Departure) -> None:
         """Decide that the ready process leaves; raises CannotMove if the process was killed."""
         body, plan, target = departure.body, departure.plan, departure.target
         try:
             if body:
                 await departure.dump.hold()
+                self.check_parent(departure)
                 if plan.kind != Kind.PLACEHOLDER:
                     await self._family.pass_home(departure.pid, body.home)
                 await self._tell_home(departure, body)

@@ -16,7 +16,7 @@ import dataclasses
 import errno
 import os
 import signal
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -38,6 +38,8 @@ from ssi.node.process.places import Places
 from ssi.node.processes import is_ending
 from ssi.node.smallfiles import read_text, write_bytes
 from ssi.node.tasks import Tasks
+
+REMEMBERED = 1000
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -63,12 +65,15 @@ class Family:
         self._ghosts.kin = self
         self._settled: dict[int, asyncio.Event] = {}
         """An event for each arriving parent; its placeholders keep their state until the event."""
+        self._held_ends: dict[int, int] = {}
+        """The wait statuses of held ghosts, for parents that move before they collect a child."""
         self._tasks = Tasks()
         ics.serve("family-moved", self._answer_moved)
         ics.serve("family-lost", self._answer_lost)
         ics.serve("child-state", self._answer_state)
         ics.serve("child-reaped", self._answer_reaped)
         ics.serve("child-orphan", self._answer_orphan)
+        ics.serve("held-ended", self._answer_held_end)
 
     # -- a parent that leaves --------------------------------------------------------------------
 
@@ -88,10 +93,9 @@ class Family:
 
     async def tell_moved(self, parent: int, children: Collection[Child], node: int) -> None:
         """Tell the parent's ghost and remnants on other nodes the target of its move."""
-        words = {"pid": parent, "node": node}
+        words = {"pid": parent, "node": node, "children": [child.pid for child in children]}
         for other in self._list_above(*((child.pid, child.node) for child in children)):
-            with contextlib.suppress(NodeLost):
-                await self.asking.ask(other, "family-moved", words)
+            await self._send(other, "family-moved", words)
 
     def _list_above(self, *children: tuple[int, int]) -> list[int]:
         """Return the other nodes that report on children, each given by its PID and its node.
@@ -131,6 +135,15 @@ class Family:
             self._ghosts.save(ghost)
 
     # -- a child that leaves its parent's ghost or remnant ---------------------------------------
+
+    def needs_ghost(self, pid: int, target: int) -> bool:
+        """Return whether only its ghost could tell a body's parent of an end on `target`."""
+        parent = parent_of(pid)
+        if ghost := self._ghosts.find(parent):
+            return ghost.node != target
+        if self.asking.is_leaving:
+            return False  # parents leave first, so this parent ends with the node
+        return bool(origin_of(parent)) and parent not in self.places.stand_ins
 
     async def pass_home(self, pid: int, home: int) -> None:
         """Leave the reports on a body to its home: the body's end here is not the child's end."""
@@ -221,6 +234,10 @@ class Family:
             self._ghosts.save(ghost)
             for child, status in ghost.children.items():
                 self._tell_state(ghost, child, status)
+        for child in self._held_ends.keys() & wire.get_ints(call.body, "children", 1, MAX_PID):
+            if not Path(f"/proc/{child}").exists():  # or a later process has the PID
+                words = {"pid": child, "parent": pid, "status": self._held_ends[child]}
+                self._tasks.spawn(self._send(node, "child-state", words))
         return {}
 
     def hear_child(self, ghost: Ghost, child: int, status: int) -> None:
@@ -267,6 +284,29 @@ class Family:
         ghost = self._ghosts.find(wire.get_int(call.body, "parent", 1, MAX_PID))
         return ghost if ghost and ghost.node == call.node else None
 
+    # -- a held ghost, which is not below its parent's ghost or remnant ---------------------------
+
+    async def tell_held_end(self, pid: int, status: int) -> None:
+        """Report the end of a held ghost to all nodes: one may have a placeholder for it."""
+        self._held_ends[pid] = status
+        while len(self._held_ends) > REMEMBERED:
+            del self._held_ends[next(iter(self._held_ends))]
+        words = {"pid": pid, "status": status}
+        await asyncio.gather(*(self._send(one, "held-ended", words) for one in self.asking.others))
+
+    async def _answer_held_end(self, call: Call) -> Message:
+        ghost = self._ghosts.find(wire.get_int(call.body, "pid", 1, MAX_PID))
+        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node:
+            if settled := self._settled.get(ghost.parent):
+                await settled.wait()
+            if not ghost.over:
+                await self._ghosts.set_state(ghost, wire.get_int(call.body, "status", 0, CONTINUED))
+        return {}
+
+    async def _send(self, node: int, name: str, payload: Mapping[str, object]) -> None:
+        with contextlib.suppress(NodeLost):
+            await self.asking.ask(node, name, payload)
+
     # -- placeholders ----------------------------------------------------------------------------
 
     async def _answer_state(self, call: Call) -> Message:
@@ -284,8 +324,7 @@ class Family:
         return {}
 
     async def _tell_reaped(self, node: int, parent: int, pid: int) -> None:
-        with contextlib.suppress(NodeLost):
-            await self.asking.ask(node, "child-reaped", {"parent": parent, "pid": pid})
+        await self._send(node, "child-reaped", {"parent": parent, "pid": pid})
 
     def hear_orphan(self, ghost: Ghost) -> None:
         """End the remnant above the real child, as the placeholder's parent has ended."""
@@ -314,8 +353,7 @@ class Family:
 
     async def tell_lost(self, parent: int, node: int) -> None:
         """Tell a parent's node that no remnant reports on the children here any more."""
-        with contextlib.suppress(NodeLost):
-            await self.asking.ask(node, "family-lost", {"parent": parent})
+        await self._send(node, "family-lost", {"parent": parent})
 
     async def _answer_lost(self, call: Call) -> Message:
         for ghost in self._ghosts.list_placeholders(wire.get_int(call.body, "parent", 1, MAX_PID)):

@@ -72,6 +72,9 @@ BACK_S = 30.0
 
 STOPS_S = 5.0
 
+HELD = "ghost."
+"""The prefix of a held ghost's key in the launcher."""
+
 EIO = 5
 _STOPPED = 0x7F  # in a wait status
 
@@ -90,6 +93,9 @@ class Kin(Protocol):
 
     def hear_end(self, ghost: Ghost) -> None:
         """A remnant or a placeholder has ended."""
+
+    async def tell_held_end(self, pid: int, status: int) -> None:
+        """A held ghost has ended."""
 
 
 class Ghosts:
@@ -298,17 +304,26 @@ class Ghosts:
     async def _start_held(self, ghost: Ghost, uid: int) -> None:
         program = Program([PROGRAM, str(ghost.node), "its-command"], {}, pid=ghost.pid, uid=uid)
         try:
-            await self._launcher.start(f"ghost.{ghost.id}", program, [])
+            await self._launcher.start(HELD + ghost.id, program, [])
             ghost.begun = start_of(ghost.pid)
         except OSError as error:
             logger.error("no ghost for process %d of node%d: %s", ghost.pid, ghost.node, error)
             self.forget(ghost)
             return
         self.save(ghost)
-        self._tasks.spawn(self._forget_held(f"ghost.{ghost.id}"))
+        self._tasks.spawn(self._watch_held(HELD + ghost.id, ghost.pid))
 
-    async def _forget_held(self, key: str) -> None:
-        await self._launcher.wait(key)
+    def take_over_held(self) -> None:
+        """Watch the held ghosts of an earlier ssid; the launcher must be connected."""
+        for key in self._launcher.keys:
+            if key.startswith(HELD) and (job := self._launcher.job_of(key)):
+                self._tasks.spawn(self._watch_held(key, job[0]))
+
+    async def _watch_held(self, key: str, pid: int) -> None:
+        """Report the end of a held ghost, or of the body that has come home in its place."""
+        status = await self._launcher.wait(key)
+        if self.kin:
+            await self.kin.tell_held_end(pid, status)
         self._launcher.forget(key)
 
     def _add(self, ghost: Ghost) -> None:
