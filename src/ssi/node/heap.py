@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ssid's heap in the C library, which by itself keeps the memory of each past peak."""
+"""ssid's heap, which by itself keeps old garbage and the memory of each past peak."""
 
 from __future__ import annotations
 
 import asyncio
 import ctypes
+import gc
 
 TRIM_S = 10.0
 
@@ -24,4 +25,6 @@ async def trim() -> None:
     """Give the free pages of the heap back to the kernel, until cancelled."""
     while True:
         await asyncio.sleep(TRIM_S)
+        # Python would not look at old objects for half an hour. The loaded modules are frozen.
+        gc.collect()
         _libc.malloc_trim(ctypes.c_size_t(0))
