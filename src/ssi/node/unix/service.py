@@ -131,13 +131,14 @@ class UnixSockets:
             number = secrets.randbits(64)
             wish = Wish(Role.LISTEN, sought.number, owner, sought.kind, read_peer(told), number)
             with await landing.connect(own, node, told) as line:
+                # The proxy waits only seconds for its client, so the server's node answers first.
+                await call.answer()
                 try:
                     with any_pid(own, wish.peer.pid):
                         await self._links.listen(wish, client, line)
                 except OSError as error:
                     raise Refused(error.errno or errno.EIO) from error
             try:
-                await call.answer()
                 if self._owner(node) != owner:
                     raise NodeLost(f"node{node} was lost")
             except BaseException:
