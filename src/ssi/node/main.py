@@ -60,12 +60,15 @@ def main() -> int:
     from ssi.node.heap import use_one_arena  # noqa: PLC0415
     from ssi.node.logs import set_up_logging  # noqa: PLC0415
     from ssi.node.loop import Loop  # noqa: PLC0415
+    from ssi.node.priority import make_executor, raise_priority  # noqa: PLC0415
 
     use_one_arena()
+    raise_priority()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
     with asyncio.Runner(loop_factory=Loop) as runner:
+        runner.get_loop().set_default_executor(make_executor(threads=None))
         runner.run(run(settings, log, corosync, restarted=restarted))
     return 0
 

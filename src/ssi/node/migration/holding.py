@@ -14,7 +14,8 @@ import errno
 import os
 import signal
 from collections.abc import AsyncIterator, Collection
-from concurrent.futures import ThreadPoolExecutor
+
+from ssi.node.priority import make_executor
 
 _CONTINUE, _DETACH, _SEIZE, _INTERRUPT = 7, 17, 0x4206, 0x4207
 _WALL = 0x40000000
@@ -34,7 +35,7 @@ async def holding(pids: Collection[int]) -> AsyncIterator[None]:
     if not pids:
         yield
         return
-    thread = ThreadPoolExecutor(1, "holding")
+    thread = make_executor(name="holding")
     stopped: dict[int, int] = {}
     try:
         async with asyncio.timeout(WITHIN_S):

@@ -133,7 +133,8 @@ class Table:
                 answer = await stream.answer()
             return self._take(node, told, rows, answer)
         except (SsiError, TimeoutError) as error:
-            logger.warning("node%d does not report its processes: %s", node, error)
+            reason = str(error) or f"no answer within {SILENT_S:.0f} s"
+            logger.warning("node%d does not report its processes: %s", node, reason)
             return ()
 
     def _take(
