@@ -53,6 +53,11 @@ def main() -> int:
         start_network(settings)
     corosync = Corosync(settings)
 
+    from ssi.node.priority import make_executor, raise_priority  # noqa: PLC0415
+
+    # A restarted ssid loads its modules while busy programs wait for it.
+    raise_priority()
+
     # asyncio takes 0.4 s to load in a virtual node, in which corosync forms the ring.
     import asyncio  # noqa: PLC0415
 
@@ -60,10 +65,8 @@ def main() -> int:
     from ssi.node.heap import use_one_arena  # noqa: PLC0415
     from ssi.node.logs import set_up_logging  # noqa: PLC0415
     from ssi.node.loop import Loop  # noqa: PLC0415
-    from ssi.node.priority import make_executor, raise_priority  # noqa: PLC0415
 
     use_one_arena()
-    raise_priority()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
