@@ -279,3 +279,18 @@ def test_only_the_owner_may() -> None:
     stranger = Caller(1, (4711, 4711, 4711), (1, 1, 1), ())
     with pytest.raises(CannotMove, match="not yours"):
         check_right(os.getpid(), stranger)
+
+
+def test_a_descriptor_that_is_reused_during_the_inspection() -> None:
+    code = """\
+import threading
+def reuse():
+    line, file = socket.socket(), open("/dev/null")
+    while True:
+        os.dup2(line.fileno(), 20)
+        os.dup2(file.fileno(), 20)
+threading.Thread(target=reuse, daemon=True).start()"""
+    with running(code) as process:
+        for _ in range(20):
+            found = list_obstacles(process.pid, usual())
+            assert all(one.startswith(("descriptor ", "the open files")) for one in found), found

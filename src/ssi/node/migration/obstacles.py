@@ -70,6 +70,8 @@ CAPABILITIES = {
 """CRIU fails, or kills the restored process, if any of these capabilities is missing: tried one by
 one with CRIU 4.1.1."""
 
+_CHANGED = frozenset({errno.ENOENT, errno.EBADF, errno.ENOTSOCK, errno.EOPNOTSUPP})
+"""The errors if a running process closes or reuses a descriptor during its inspection."""
 _DELETED = " (deleted)"
 _SYSV = re.compile(r"/SYSV[0-9a-f]{8}|(/sysroot)?/cluster/sysv\.")
 _LINE = re.compile(r"\S+ \S+ \S+ (\S+) \S+ +(/.*)")
@@ -234,8 +236,9 @@ def list_obstacles(
     for _ in range(MOST_LOOKS):
         try:
             return [*_look(pid, usual, to_leave=to_leave), *find_more(pid)]
-        except (FileNotFoundError, ProcessLookupError) as error:
-            # The process may have closed a file meanwhile, or another inspected process has ended.
+        except OSError as error:
+            if error.errno not in _CHANGED and not isinstance(error, ProcessLookupError):
+                raise
             if is_ending(pid):
                 raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
     return ["the open files of the process change all the time"]
