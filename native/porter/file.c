@@ -98,7 +98,9 @@ static bool fetch(struct call *call)
 	int fd;
 
 	if (!ghost) {
-		answer(call, -EIO, NULL, 0);
+		/* Another node's call may overtake ssid's frame about a new ghost. */
+		if (!daemon_has_more())
+			answer(call, -EIO, NULL, 0);
 		return false;
 	}
 	fd = ghost->fd < 0 ? -1 : pidfd_getfd(ghost->fd, number, 0);

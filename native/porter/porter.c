@@ -288,6 +288,13 @@ static void hear_daemon(void *what, short events)
 		drop_packet();
 	for (int i = 0; i < MOST_HEARD && node_daemon >= 0 && hear_one(); i++)
 		;
+	if (!is_holder)
+		attempt_all(KIND_FILE, 0, UINT64_MAX);	/* the calls that wait for news of a ghost */
+}
+
+bool daemon_has_more(void)
+{
+	return !is_holder && node_daemon >= 0 && poll_now(node_daemon, POLLIN) & POLLIN;
 }
 
 /* A new ssid replaces the previous ssid, and receives the porter's state. */

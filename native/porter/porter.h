@@ -69,6 +69,9 @@ static inline int close_one(int fd)
 /* Moves a descriptor to a high number: the kernel closes a killed process's highest ones first. */
 int close_first(int fd);
 
+/* Whether ssid has sent frames that the porter has not read yet. */
+bool daemon_has_more(void);
+
 void tell_daemon(const struct frame *head, const void *data);
 /* Attaches `fd`, unless -1, to the frame, and closes `fd`. */
 void tell_daemon_with(const struct frame *head, const void *data, int fd);

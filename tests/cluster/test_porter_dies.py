@@ -9,7 +9,7 @@ import os
 import pytest
 
 from support import ipc, queues
-from support.clusters import Cluster, find_porter, wait_until
+from support.clusters import Cluster, find_porter, run_in_ramdisk, wait_until
 from support.fifos import Doing, Refused, acting
 
 pytestmark = pytest.mark.reuses
@@ -139,3 +139,38 @@ def test_one_end_of_a_pair_has_moved(shared: Cluster, node: int, ends: set[str])
         shared.run(3, "kill", "-USR1", writer)
         out, _ = process.communicate(timeout=60)
     assert out.decode().strip() in ends
+
+
+COMMANDS = 24
+"""More than the frames that a porter reads from ssid in one turn."""
+
+STARTS = """
+import subprocess, sys
+subprocess.run(["onnode", "2", "cat"], input=b"")  # the porters connect
+print("ready", flush=True)
+sys.stdin.readline()
+cats = [
+    subprocess.Popen(["onnode", "2", "cat", "/dev/null", "-"], stdin=subprocess.PIPE)
+    for _ in range(int(sys.argv[1]))
+]
+for cat in cats:
+    cat.stdin.close()
+sys.stdin.readline()
+print(*{cat.wait() for cat in cats})
+"""
+
+
+def test_calls_that_overtake_the_news_of_their_ghosts(shared: Cluster) -> None:
+    """A porter that has not run for a while finds the calls before all of ssid's frames."""
+    porter = find_porter(shared, 1)
+    count = "cat /proc/[0-9]*/comm 2>/dev/null | grep -cx cat"
+    with shared.start(1, "python3", "-c", STARTS, str(COMMANDS)) as starts:
+        assert starts.stdout.readline() == b"ready\n"
+        run_in_ramdisk(shared, 1, f"kill -STOP {porter}")
+        try:
+            starts.stdin.write(b"\n")
+            starts.stdin.flush()
+            wait_until(lambda: int(run_in_ramdisk(shared, 2, count).out) >= COMMANDS, "all read")
+        finally:
+            run_in_ramdisk(shared, 1, f"kill -CONT {porter}")
+        assert starts.communicate(b"\n", timeout=120)[0] == b"0\n"
