@@ -136,11 +136,3 @@ def test_a_new_daemon_bears_a_file_system_that_was_unmounted(single: Cluster) ->
     write_conf(single, CVIP.format("192.168.50.203").encode())
     wait_until(lambda: "50.203" in single.try_run(1, "cluster", "-a").out, "its services run")
     assert find_daemon(single) == daemon
-
-
-def test_ssid_has_a_priority_that_its_children_lack(single: Cluster) -> None:
-    """With the share of one process, ssid falls minutes behind on a node with many busy ones."""
-    stat = single.try_run(1, "cat", f"/proc/{int(find_daemon(single))}/stat", ramdisk=True).out
-    assert stat.rpartition(")")[2].split()[16] == "-10"
-    assert single.run(1, "nice") == "0\n"
-    assert single.run(1, "onnode", "1", "nice") == "0\n"

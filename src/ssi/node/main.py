@@ -53,11 +53,6 @@ def main() -> int:
         start_network(settings)
     corosync = Corosync(settings)
 
-    from ssi.node.priority import make_executor, raise_priority  # noqa: PLC0415
-
-    # A restarted ssid loads its modules while busy programs wait for it.
-    raise_priority()
-
     # asyncio takes 0.4 s to load in a virtual node, in which corosync forms the ring.
     import asyncio  # noqa: PLC0415
 
@@ -71,7 +66,6 @@ def main() -> int:
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.get_loop().set_default_executor(make_executor(threads=None))
         runner.run(run(settings, log, corosync, restarted=restarted))
     return 0
 

@@ -6,9 +6,8 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
-
-from ssi.node.priority import make_executor
 
 T = TypeVar("T")
 
@@ -57,7 +56,7 @@ async def close_by_thread(fd: int) -> None:
 
 async def by_own_thread(work: Callable[[], T]) -> T:
     """Run `work` in its own thread, so that a wait for the root keeps no other thread busy."""
-    executor = make_executor()
+    executor = ThreadPoolExecutor(1)
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, work)
     finally:

@@ -14,8 +14,7 @@ import errno
 import os
 import signal
 from collections.abc import AsyncIterator, Collection
-
-from ssi.node.priority import make_executor
+from concurrent.futures import ThreadPoolExecutor
 
 _CONTINUE, _DETACH, _SEIZE, _INTERRUPT = 7, 17, 0x4206, 0x4207
 _WALL = 0x40000000
@@ -35,7 +34,7 @@ async def holding(pids: Collection[int]) -> AsyncIterator[None]:
     if not pids:
         yield
         return
-    thread = make_executor(name="holding")
+    thread = ThreadPoolExecutor(1, "holding")
     stopped: dict[int, int] = {}
     try:
         async with asyncio.timeout(WITHIN_S):

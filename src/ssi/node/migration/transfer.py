@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import os
 import socket
@@ -15,7 +16,6 @@ from typing import TypeVar
 from ssi.common.errors import ProtocolError
 from ssi.node.migration import pages
 from ssi.node.migration.pages import Received
-from ssi.node.priority import make_executor
 from ssi.node.smallfiles import read_bytes, write_bytes
 
 LONGEST_NAME = 100
@@ -92,7 +92,7 @@ async def alone(
 ) -> T:
     """Run blocking `work` in a thread of its own; cancellation shuts the connection down."""
     connection.setblocking(True)
-    with make_executor(name="move") as thread:
+    with concurrent.futures.ThreadPoolExecutor(1, "move") as thread:
         try:
             return await asyncio.get_running_loop().run_in_executor(
                 thread, work, connection, folder

@@ -8,6 +8,7 @@ ssid, and the kernel repeats the requests that were read and not answered.
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import errno
 import logging
@@ -15,7 +16,6 @@ import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ssi.common.errors import ProtocolError
-from ssi.node.priority import make_executor
 from ssi.node.proc import fuse
 from ssi.node.proc.fuse import ERESTARTSYS, UNANSWERED, Op, Request
 
@@ -79,10 +79,10 @@ class Channel:
         self._gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         # A notice may block in the kernel on a page or folder that a request holds. So the thread
         # that answers requests must not send notices.
-        self._notifier = make_executor(name="proc-notices")
+        self._notifier = concurrent.futures.ThreadPoolExecutor(1, "proc-notices")
         # A notice that a request waits for must not queue behind a notice that waits for a
         # request: the kernel forgets an entry only when no lookup of the entry is pending.
-        self._forgetter = make_executor(name="proc-entries")
+        self._forgetter = concurrent.futures.ThreadPoolExecutor(1, "proc-entries")
 
     async def run(self, answer: Answer) -> None:
         """Answer by `answer` until the file system is unmounted, or until cancelled."""
