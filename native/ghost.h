@@ -21,7 +21,7 @@ enum ghost_order_kind {
 	GHOST_HERE = 13,	/* execute the command here; value: its index in the arguments */
 	GHOST_HOME = 15,	/* become the arriving body; data: the move; size: 1 if a NUL and
 				 * the descriptors still in use follow */
-	GHOST_REAP = 16,	/* id: a child whose end the body has learnt of */
+	GHOST_REAP = 16,	/* id: a child whose end the body has learnt of; see GHOST_REAPED */
 };
 
 enum ghost_flags {
@@ -37,6 +37,7 @@ enum ghost_report_kind {
 	GHOST_ALONE = 7,	/* the last child has been reaped */
 	GHOST_KEEPER = 5,	/* result: the fork that keeps the descriptors after the ghost */
 	GHOST_AWAKE = 8,	/* id: an order to stop, which the ghost has obeyed; it runs again */
+	GHOST_REAPED = 9,	/* id: a child of which no more reports follow */
 };
 
 /* Results besides those of system calls. */

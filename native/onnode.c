@@ -177,6 +177,15 @@ static void tell_of_child(pid_t pid, int status)
 	report(GHOST_CHILD, (uint64_t)pid, status, NULL, 0);
 }
 
+static void reap(uint64_t child)
+{
+	const bool has_others = reap_child((pid_t)child);
+
+	report(GHOST_REAPED, child, 0, NULL, 0);
+	if (!has_others)
+		report(GHOST_ALONE, 0, 0, NULL, 0);
+}
+
 /* Whether a signal ends us now: a command that has not been started yet has no handler for it. */
 static bool is_fatal(int number)
 {
@@ -423,8 +432,7 @@ static void obey(char **argv, int argc)
 		take_state(&order);
 		break;
 	case GHOST_REAP:
-		if (!reap_child((pid_t)order.id))
-			report(GHOST_ALONE, 0, 0, NULL, 0);
+		reap(order.id);
 		break;
 	case GHOST_STARTED:
 		started = true;

@@ -82,6 +82,18 @@ def test_it_has_children_wherever_it_was(trio: Cluster, parent: Parent) -> None:
     assert parent.ask("poll") == ["none"]
 
 
+def test_the_end_of_a_placeholder_is_not_the_end_of_its_child(trio: Cluster, parent: Parent):
+    """A remnant reports all its dead children at each SIGCHLD, until ssid has them reaped."""
+    children = [parent.fork() for _ in range(20)]
+    for node in (2, 3, 2):
+        move(trio, parent.pid, node)
+        children.append(parent.fork())
+    move(trio, parent.pid, 3)
+    for child in children:
+        parent.ask("kill", child, signal.SIGTERM)
+        assert parent.wait(child) == signal.SIGTERM
+
+
 def test_one_that_ends_meanwhile_is_heard_of_once(trio: Cluster, parent: Parent) -> None:
     child = parent.fork()
     move(trio, parent.pid, 2)

@@ -254,8 +254,6 @@ class Family:
         ghost.words.put_nowait(("child-state", words))
 
     async def _reap(self, ghost: Ghost, child: int) -> None:
-        ghost.children.pop(child, None)
-        ghost.dropped.discard(child)
         await self._ghosts.order(ghost, pack_order(Order.REAP, number=child))
 
     def hear_alone(self, ghost: Ghost) -> None:
@@ -266,8 +264,10 @@ class Family:
 
     async def _answer_reaped(self, call: Call) -> Message:
         """Reap a child here whose end the parent has collected."""
+        child = wire.get_int(call.body, "pid", 1, MAX_PID)
+        self._held_ends.pop(child, None)
         if ghost := self._ghost_of(call):
-            await self._reap(ghost, wire.get_int(call.body, "pid", 1, MAX_PID))
+            await self._reap(ghost, child)
         return {}
 
     async def _answer_orphan(self, call: Call) -> Message:
@@ -295,12 +295,12 @@ class Family:
         await asyncio.gather(*(self._send(one, "held-ended", words) for one in self.asking.others))
 
     async def _answer_held_end(self, call: Call) -> Message:
-        ghost = self._ghosts.find(wire.get_int(call.body, "pid", 1, MAX_PID))
-        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node:
-            if settled := self._settled.get(ghost.parent):
-                await settled.wait()
-            if not ghost.over:
-                await self._ghosts.set_state(ghost, wire.get_int(call.body, "status", 0, CONTINUED))
+        pid = wire.get_int(call.body, "pid", 1, MAX_PID)
+        if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.parent)):
+            await settled.wait()
+            ghost = self._ghosts.find(pid)
+        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node and not ghost.over:
+            await self._ghosts.set_state(ghost, wire.get_int(call.body, "status", 0, CONTINUED))
         return {}
 
     async def _send(self, node: int, name: str, payload: Mapping[str, object]) -> None:

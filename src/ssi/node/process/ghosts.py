@@ -440,7 +440,7 @@ class Ghosts:
         elif kind == Report.KEEPER:
             faults.hit("ghost-kept")
             self._pass_to(ghost, result, uid)
-        elif kind in {Report.CHILD, Report.ALONE} or ghost.kind != Kind.GHOST:
+        elif kind in {Report.CHILD, Report.REAPED, Report.ALONE} or ghost.kind != Kind.GHOST:
             self._hear_kin(ghost, kind, number, result)
         elif kind == Report.SIGNAL:
             got = parse_signal(data)
@@ -455,6 +455,12 @@ class Ghosts:
         if kind == Report.CHILD and ghost.adopted:
             if 0 < number <= MAX_PID and 0 <= result <= CONTINUED:
                 self.kin.hear_child(ghost, number, result)
+        elif kind == Report.REAPED and not ghost.over:
+            # Not earlier: a report that is under way would pass for the end of the real child.
+            ghost.children.pop(number, None)
+            if number in ghost.dropped:
+                ghost.dropped.remove(number)
+                self.save(ghost)
         elif kind == Report.ALONE:
             self.kin.hear_alone(ghost)
         elif kind == Report.ORPHAN and ghost.kind == Kind.PLACEHOLDER:

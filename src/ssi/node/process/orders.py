@@ -63,6 +63,7 @@ class Report(enum.IntEnum):
     CHILD = 6
     ALONE = 7
     AWAKE = 8
+    REAPED = 9
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
