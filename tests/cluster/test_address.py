@@ -18,6 +18,7 @@ from support.clusters import (
     answers,
     kill_daemon,
     started,
+    stop_daemon,
     wait_until,
 )
 from support.marks import slowly
@@ -265,6 +266,18 @@ def test_the_director_dies(trio: Cluster) -> None:
         wait_leads(trio, 7400, *others, within_s=15)
         wait_leads(trio, 7400, *others, at=IPV6, within_s=15)
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
+
+
+def test_the_next_director_waits_for_a_slow_node(trio: Cluster) -> None:
+    director = init_node(trio)
+    others = [node for node in NODES if node != director]
+    slow = max(others)
+    with serving(trio, 7450, *others), keeping(trio, others[0], 7450, 2) as client:
+        with stop_daemon(trio, slow, 8):
+            wait_until(lambda: not answers(trio, slow), "the daemon is stopped")
+            trio.crash(director)
+        wait_leads(trio, 7450, *others)
+        assert talk(client) == [str(node) for node in others]
 
 
 # Talks with all servers until a file exists, then prints the servers that it talked with last.

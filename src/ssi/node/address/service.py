@@ -22,6 +22,7 @@ from ssi.node.address.ipvs import Ipvs
 from ssi.node.address.place import find_places, open_ways, prepare
 from ssi.node.address.ports import PORTS, Sockets, keep_ports
 from ssi.node.address.served import Served
+from ssi.node.asking import Asking
 from ssi.node.cluster import Cluster
 from ssi.node.connections import moving
 from ssi.node.connections.connection import Connection
@@ -43,8 +44,8 @@ LOOK_S = 1.0
 WEIGH_S = 5.0
 """So often the nodes' loads are looked at."""
 
-ANSWER_S = 1.0
-"""No client can connect while a new director waits for the other nodes."""
+ANSWER_S = 15.0
+"""A node that answers later loses its connections; no client can connect meanwhile."""
 
 LISTENS_S = 5.0
 """A new client of a moved process waits at most so long until all nodes know the listener's
@@ -77,8 +78,7 @@ class ClusterAddress:
         self._served: dict[str, Served] = {}
         self._failures: dict[str, str] = {}
         """The last logged failure of each address."""
-        self._ics = ics
-        self._sockets: Sockets | None = None
+        self._asking = Asking(cluster, ics)
         self._looks = asyncio.Event()
         self._leading = asyncio.Lock()
         """A new director's list of connections may be older than the news of a move, and the
@@ -97,9 +97,7 @@ class ClusterAddress:
         except OSError as error:
             logger.warning("%s leads nowhere: this kernel has no IPVS: %s", self._begun[0], error)
             return
-        self._sockets = sockets
-        with contextlib.closing(ipvs), contextlib.closing(sockets), contextlib.ExitStack() as end:
-            end.callback(setattr, self, "_sockets", None)  # the director may ask a node that leaves
+        with contextlib.closing(ipvs), contextlib.closing(sockets):
             try:
                 await prepare(self._interface)
                 ipvs.hear_connections(self._interface)
@@ -237,27 +235,25 @@ class ClusterAddress:
     async def _find_connections_to(self, address: str) -> list[tuple[bytes, int]]:
         nodes = sorted(self._cluster.state.view.alive)
         question = {"address": address, "living": nodes}
-        answers = await asyncio.gather(
-            *(
-                self._ics.ask(node, "address-connections", question, within_s=ANSWER_S)
-                for node in nodes
-            ),
-            return_exceptions=True,
-        )
-        found = []
-        for node, answer in zip(nodes, answers, strict=True):
-            if isinstance(answer, SsiError):
-                logger.warning("node%d does not report its connections: %s", node, answer)
-            elif isinstance(answer, BaseException):
-                raise answer
-            else:
-                packed = wire.get_bytes(answer, "connections")
-                found += [(one, node) for one in _split(packed, address)]
-        return found
+
+        async def ask(node: int) -> list[tuple[bytes, int]]:
+            try:
+                async with asyncio.timeout(ANSWER_S):
+                    answer = await self._asking.ask(node, "address-connections", question)
+            except (SsiError, TimeoutError) as error:
+                logger.warning("node%d does not report its connections: %r", node, error)
+                return []
+            return [(one, node) for one in _split(wire.get_bytes(answer, "connections"), address)]
+
+        return [one for some in await asyncio.gather(*map(ask, nodes)) for one in some]
 
     async def _answer_connections(self, call: Call) -> Message:
         address = parse_cluster_address(wire.get_text(call.body, "address"))
-        connections = self._sockets.list_connections(address) if self._sockets else []
+        try:
+            with contextlib.closing(Sockets()) as sockets:
+                connections = sockets.list_connections(address)
+        except OSError as error:
+            raise SsiError(f"the kernel does not list its sockets: {error}") from error
         # Until a process goes on here, its connections still belong to the source.
         expected = self._connections.list_expected(wire.get_ints(call.body, "living", 1, MAX_NODE))
         connections = [one for one in connections if one not in expected]
