@@ -17,7 +17,7 @@ order = json.loads(ORDER)
 
 def connect():
     line = socket.socket()
-    line.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    # No SO_REUSEADDR: bind would succeed with the port of ssid's own connection, and connect fail.
     line.settimeout(30)
     if order.get("reserved", True):
         while True:
@@ -46,8 +46,8 @@ try:
     line = connect()
     if "key" in order:
         line = secure(line)
-    for text in order["lines"]:
-        line.sendall(text.encode() + b"\\n")
+    # At once: a hello displaces node 1's ssid, which in turn displaces this program.
+    line.sendall("".join(text + "\\n" for text in order["lines"]).encode())
     reader = line.makefile("rb")
     for _ in order["lines"]:
         got = reader.readline()
