@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import re
 import shutil
 import subprocess
 import tempfile
@@ -20,6 +21,8 @@ from support.person import Person, normal_user
 from support.reused import ROOMY, Reused
 
 LOOK_S = 20
+LOSS = re.compile(r"^(.* (node\d+) was lost at .*)$", re.MULTILINE)
+LAST_WORDS = 12
 BLOCKED = "dmesg -c >/dev/null; echo w >/proc/sysrq-trigger; dmesg"
 
 DOUBTED = pytest.StashKey[bool]()
@@ -51,8 +54,17 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         if (failed := person.home / "state/ssi/failed-boot").exists():
             shutil.copytree(failed, kept / "failed-boot", dirs_exist_ok=True)
         keep_blocked(item, kept)
-        report.sections.append(("logs", f"kept in {kept}"))
+        report.sections.append(("logs", "\n".join([f"kept in {kept}", *list_losses(kept)])))
     return report
+
+
+def list_losses(kept: Path) -> Iterator[str]:
+    """Yield each cluster's last loss of a node, with the node's last words: CI keeps no files."""
+    for log in kept.glob("*/supervisor.log"):
+        for line, node in LOSS.findall(log.read_text(errors="replace"))[-1:]:
+            yield line
+            for own in sorted(log.parent.glob(f"{node}.*")):
+                yield from own.read_text(errors="replace").splitlines()[-LAST_WORDS:]
 
 
 def keep_blocked(item: pytest.Item, kept: Path) -> None:
