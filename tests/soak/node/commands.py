@@ -91,7 +91,12 @@ def signal_group(worker: Worker) -> None:
     (a, b, c), has_leader = worker.choose_nodes(3), worker.random.random() < 0.5
     # A member without the leader's output leaves no trace on the leader's node.
     output = worker.random.choice(["", ">/dev/null 2>&1"])
-    member = f"sh -c 'until [ -e {END} ]; do sleep 3; done {output} & echo $!'"
+    # The members that an earlier, failed round has left end now: they would pile up.
+    for earlier in SHARED.glob(f"group.{worker.node}.*"):
+        earlier.unlink()
+    (round_ := SHARED / f"group.{worker.node}.{time.time_ns()}").touch()
+    wait = f"while [ -e {round_} ] && [ ! -e {END} ]; do sleep 3; done"
+    member = f"sh -c '{wait} {output} & echo $!'"
     script = f"onnode {a} {member}; onnode {b} {member}; echo $${'; exec cat' * has_leader}"
     worker.step(script)
     with job("sh", "-ec", script) as (leader, _, out):
