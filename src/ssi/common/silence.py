@@ -5,6 +5,9 @@ from __future__ import annotations
 
 import dataclasses
 
+LISTEN_S = 0.5
+"""A witness listens so long for each report, so a report proves no longer a silence."""
+
 STEP_S = 1.5
 """The most that one report counts. A longer gap means that the witness or the host stood still."""
 
@@ -23,4 +26,4 @@ class Silence:
         """Return the silence after another report. Unless `could_run`, only CPU time counts."""
         step_s = min(now_s - self.at_s, STEP_S)
         ran_s = step_s if could_run else min(max(0, cpu_s - self.cpu_s), step_s)
-        return Silence(now_s, cpu_s, self.waited_s + step_s, self.ran_s + ran_s)
+        return Silence(now_s, cpu_s, self.waited_s + step_s, self.ran_s + min(ran_s, LISTEN_S))

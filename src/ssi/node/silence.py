@@ -17,10 +17,10 @@ from collections.abc import Callable
 
 from ssi.common import totem
 from ssi.common.addresses import MULTICAST
+from ssi.common.silence import LISTEN_S
 from ssi.node.quorum import Connection, CorosyncError
 
 LOOK_S = 1.0
-LISTEN_S = 0.5
 CMAP_MAP_STATS = 1
 SO_RCVBUFFORCE = 33
 BUFFER_BYTES = 2 << 20

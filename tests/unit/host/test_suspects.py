@@ -63,6 +63,13 @@ def test_a_witness_that_stood_still_proves_nothing():
     assert not any(suspects.report(1, frozenset(), {2: IDLE}, now) for now in (0, 600))
 
 
+def test_late_reports_do_not_lengthen_a_spoilt_commit():
+    """A joiner has left node 3 in corosync's commit for a token time, and node 1's ssid is busy."""
+    suspects = make(3)
+    arrivals = [0.5, 1, 2.5, 4]  # sent at 0.5, 1, 1.5 and 2
+    assert not any(suspects.report(1, frozenset({2}), {3: IDLE}, now) for now in arrivals)
+
+
 def test_a_witness_that_drops_joins_has_no_node_killed():
     suspects = make(2)
     for now in range(60):
