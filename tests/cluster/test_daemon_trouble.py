@@ -136,3 +136,26 @@ def test_a_new_daemon_bears_a_file_system_that_was_unmounted(single: Cluster) ->
     write_conf(single, CVIP.format("192.168.50.203").encode())
     wait_until(lambda: "50.203" in single.try_run(1, "cluster", "-a").out, "its services run")
     assert find_daemon(single) == daemon
+
+
+# In front of the real module, once.
+SLOW_ASYNCIO = """\
+import os, sys, time
+os.unlink(__file__)
+time.sleep(12)
+del sys.modules["asyncio"]
+sys.path_importer_cache.clear()
+import asyncio
+"""
+
+
+def test_a_command_waits_for_a_daemon_that_loads_slowly(single: Cluster) -> None:
+    """On a busy node ssid loads for longer than a command waits for a missing ssid."""
+    write = "sh", "-c", "cat >/usr/lib/ssi/asyncio.py"
+    assert single.try_run(1, *write, given=SLOW_ASYNCIO.encode(), ramdisk=True).status == 0
+    script = f"kill -9 {int(find_daemon(single))}; sleep 1; clusternode_num >/run/said 2>&1"
+    single.try_run(1, "setsid", "--fork", "--wait", "sh", "-c", script)
+    wait_until(lambda: answers(single, 1), "the daemon is back")
+    wait_until(lambda: single.try_run(1, "cat", "/run/said").out, "the command has ended")
+    assert single.run(1, "cat", "/run/said") == "1\n"
+    assert single.run(1, "nice") == "0\n"

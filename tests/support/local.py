@@ -17,6 +17,7 @@ from ssi.common import frames
 from ssi.common.changes import Changes
 from ssi.node.applets.api import Api
 from ssi.node.applets.query import Query
+from ssi.node.listening import open_listener
 from ssi.node.local import Applet, LocalServer
 from ssi.node.state.state import State
 from ssi.node.state.view import NodeState
@@ -115,7 +116,7 @@ def serving(
     folder: Path, cluster: SmallCluster | None = None, **applets: Applet
 ) -> Iterator[Serving]:
     """Serve `applets` and those of `cluster` in `folder`."""
-    server = LocalServer(folder)
+    server = LocalServer(open_listener(folder))
     cluster = cluster or SmallCluster(1, 2)
     for kind in (Query, Api):
         kind("small", cast("Any", cluster)).register(server)
@@ -126,7 +127,7 @@ def serving(
 
     async def run() -> None:
         task = asyncio.create_task(server.run())
-        await asyncio.sleep(0)  # its first step opens the socket
+        await asyncio.sleep(0)
         ready.append((asyncio.get_running_loop(), task))
         up.set()
         with contextlib.suppress(asyncio.CancelledError):

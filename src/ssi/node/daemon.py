@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from functools import partial
 
 from ssi.node import (
@@ -73,7 +74,10 @@ def _choose_disk(settings: Settings, cluster: Cluster, host: HostLine) -> Disk:
     return MirroredDisk(settings, cluster, host)
 
 
-async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted: bool) -> None:  # noqa: PLR0915 - only wiring
+async def run(  # noqa: PLR0915 - only wiring
+    settings: Settings, log: NodeLog, corosync: Corosync, listener: socket.socket, *,
+    restarted: bool,
+) -> None:  # fmt: skip
     """Run the node of `settings` until it is switched off."""
     host = HostLine(await open_line(settings.line))
     boot_id = BOOT_ID.read_text().strip()
@@ -108,7 +112,7 @@ async def run(settings: Settings, log: NodeLog, corosync: Corosync, *, restarted
         address = ClusterAddress(
             settings, cluster, ics, host, leveller.loads.list_all, space.connections
         )
-        local = LocalServer(prepare=lambda: cluster.wait_known(within_s=KNOWN_S))
+        local = LocalServer(listener, prepare=lambda: cluster.wait_known(within_s=KNOWN_S))
         for applets in (
             Query(settings.cluster, cluster, settings.addresses), Api(settings.cluster, cluster),
             InitApplets(cluster), RegisterApplet(cluster), ServiceApplet(cluster, lineages),

@@ -13,12 +13,10 @@ import collections
 import contextlib
 import dataclasses
 import logging
-import os
 import posixpath
 import signal
 import socket
 from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
 
 from ssi.common import frames
 from ssi.common.errors import ProtocolError, SsiError
@@ -31,13 +29,10 @@ from ssi.node.processes import is_ending
 
 logger = logging.getLogger(__name__)
 
-FOLDER = Path("/run/ssi/public")
-
 REQUEST_S = 5.0
 """Time to send a request."""
 
 AGAIN_S = 0.1
-BACKLOG = 128
 
 ROOT_SHARE = 4096
 USER_SHARE = 1024
@@ -266,35 +261,15 @@ class _Shares:
             self._open += collections.Counter()  # forgets users who have none
 
 
-def open_listener(folder: Path) -> socket.socket:
-    """Return a listening socket in `folder`, in place of an earlier ssid's socket."""
-    folder.mkdir(mode=0o755, exist_ok=True)
-    folder.chmod(0o755)
-    path = folder / frames.SOCKET_NAME
-    fresh = folder / f".{frames.SOCKET_NAME}"
-    fresh.unlink(missing_ok=True)
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    try:
-        listener.bind(os.fspath(fresh))
-        fresh.chmod(0o666)  # all users may call; each applet checks the caller's rights
-        listener.listen(BACKLOG)
-        # Rename last: a socket that appears under this name is listening already.
-        fresh.rename(path)
-    except BaseException:
-        listener.close()
-        raise
-    return listener
-
-
 class LocalServer:
     """Serves the applets to all programs of the userland."""
 
     def __init__(
-        self, folder: Path = FOLDER, *, prepare: Callable[[], Awaitable[object]] | None = None
+        self, listener: socket.socket, *, prepare: Callable[[], Awaitable[object]] | None = None
     ) -> None:
         """`prepare` is awaited before each applet: a daemon that has just started knows little."""
         self._prepare = prepare
-        self._folder = folder
+        self._listener = listener
         self._applets: dict[str, Applet] = {}
         self._shares = _Shares()
         self._complaints = Complaints(logger)
@@ -307,7 +282,7 @@ class LocalServer:
         """Serve until cancelled."""
         loop = asyncio.get_running_loop()
         somebody = asyncio.Event()
-        with open_listener(self._folder) as listener:
+        with self._listener as listener:
             loop.add_reader(listener, somebody.set)
             try:
                 async with asyncio.TaskGroup() as group:

@@ -22,6 +22,8 @@ from ssi.node.smallfiles import write_bytes
 
 RUN = "/run/ssi"
 MOST_DESCRIPTORS = 16384
+LOADING_NICE = -15
+"""A restarted ssid loads ahead of the busy processes: they all may soon wait for ssid."""
 
 
 def start_network(settings: Settings) -> None:
@@ -52,6 +54,12 @@ def main() -> int:
     if not restarted:
         start_network(settings)
     corosync = Corosync(settings)
+    if restarted:
+        os.setpriority(os.PRIO_PROCESS, 0, LOADING_NICE)
+
+    from ssi.node.listening import FOLDER, open_listener  # noqa: PLC0415
+
+    listener = open_listener(FOLDER)
 
     # asyncio takes 0.4 s to load in a virtual node, in which corosync forms the ring.
     import asyncio  # noqa: PLC0415
@@ -61,12 +69,13 @@ def main() -> int:
     from ssi.node.logs import set_up_logging  # noqa: PLC0415
     from ssi.node.loop import Loop  # noqa: PLC0415
 
+    os.setpriority(os.PRIO_PROCESS, 0, 0)  # before a thread or a child inherits the priority
     use_one_arena()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.run(run(settings, log, corosync, restarted=restarted))
+        runner.run(run(settings, log, corosync, listener, restarted=restarted))
     return 0
 
 

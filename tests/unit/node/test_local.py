@@ -20,7 +20,8 @@ from ssi.common import frames
 from ssi.common.errors import NodeLost, ProtocolError
 from ssi.common.frames import Given, Reply
 from ssi.node import local
-from ssi.node.local import Inbox, LocalServer, Output, Request, Signal, open_listener
+from ssi.node.listening import open_listener
+from ssi.node.local import Inbox, LocalServer, Output, Request, Signal
 from ssi.node.peer import read_peer
 from support.local import Serving, read_answer, read_frame, serving
 
@@ -328,7 +329,8 @@ def test_the_server_ends_with_requests_under_way(tmp_path: Path) -> None:
 
 
 def test_names_are_those_of_the_last_who_serves(tmp_path: Path) -> None:
-    server = LocalServer(tmp_path)
+    with open_listener(tmp_path) as listener:
+        server = LocalServer(listener)
     server.serve("a", tell)
     server.serve("a", echo)
     assert server._applets == {"a": echo}

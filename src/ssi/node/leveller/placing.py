@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ssi.node.leveller import choice
 from ssi.node.leveller.choice import Load
-from ssi.node.local import FOLDER
+from ssi.node.listening import FOLDER
 from ssi.node.processes import count_ran_s, read_stat
 from ssi.node.root import SYSROOT
 from ssi.node.smallfiles import write_bytes
