@@ -47,7 +47,8 @@ logger = logging.getLogger(__name__)
 LOOKS = 3
 EXECUTES_S = 0.5
 """A child that has not begun its own program by then goes on with its parent's."""
-REMEMBERED = 1000
+REMEMBERED_S = 300.0
+"""A caller that has missed the answer to a move repeats its request within this time."""
 TRIES = 3
 CHANGES = 4
 """A move begins again so many times if the process has changed meanwhile."""
@@ -113,9 +114,9 @@ class Departures:
         """Move the process only once, even if the connection to the caller breaks."""
         once = wire.get_text(call.body, "once")
         if once not in self._asked:
-            self._asked[once] = asyncio.ensure_future(self._pass_on(call))
-            while len(self._asked) > REMEMBERED:
-                self._asked.pop(next(iter(self._asked)))
+            self._asked[once] = move = asyncio.ensure_future(self._pass_on(call))
+            later = asyncio.get_running_loop().call_later
+            move.add_done_callback(lambda _: later(REMEMBERED_S, self._asked.pop, once))
         return await asyncio.shield(self._asked[once])
 
     async def _answer_move(self, call: Call) -> Message:
