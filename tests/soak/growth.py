@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from soak.admission import DEATHS, is_hit
 from soak.history import Fault, Sample, clock
 
-WARM_UP_KB = 40_000
+WARM_UP_KB = 15_000
 """The most that a daemon may gain by loading modules and filling caches."""
-TREND_S = 20 * 60
-"""A daemon that has run for so long is warm after the first quarter."""
+TREND_S = 60 * 60
+"""A daemon that has run for so long is warm after the first quarter: its caches fill slowly."""
 TREND_KB = 500
 """A leak raises the lowest size by more than this from each quarter to the next."""
 SPARE_DESCRIPTORS = 20

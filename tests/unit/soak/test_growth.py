@@ -16,12 +16,12 @@ def sample(minute, kilobytes=24_000, pid=70, descriptors=55):
 @pytest.mark.parametrize(
     ("size", "minutes", "count"),
     [
-        pytest.param(lambda m: 24_000 + 100 * m, 40, 1, id="a slow leak"),
-        pytest.param(lambda m: 24_000 + 100 * m + 9000 * (m % 3), 40, 1, id="a leak below peaks"),
+        pytest.param(lambda m: 24_000 + 40 * m, 80, 1, id="a slow leak"),
+        pytest.param(lambda m: 24_000 + 40 * m + 9000 * (m % 3), 80, 1, id="a leak below peaks"),
         pytest.param(lambda m: 24_000 + 30_000 * m, 3, 1, id="a fast leak"),
-        pytest.param(lambda m: 24_000 + 1500 * min(m, 10), 40, 0, id="a warm-up"),
+        pytest.param(lambda m: 24_000 + 500 * min(m, 20), 80, 0, id="a warm-up"),
         pytest.param(lambda m: 24_000 + 1500 * m, 10, 0, id="a warm-up under way"),
-        pytest.param(lambda m: 24_000 + 9000 * (m > 25), 40, 0, id="one step"),
+        pytest.param(lambda m: 24_000 + 9000 * (m > 50), 80, 0, id="one step"),
     ],
 )
 def test_memory(size, minutes, count):
