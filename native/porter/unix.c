@@ -28,7 +28,7 @@ enum {
 	MOST_GROUPS = 1024,
 	OF_CONNECT = sizeof(struct file_name) + sizeof(struct unix_bound),
 	TICK_MS = 5000,
-	MOST_TICKS = 2,
+	MOST_TICKS = 60,		/* for which a proxy waits for a living client */
 	NUMBER_BITS = 47,		/* of the unguessable number of a link's first stream */
 };
 
@@ -278,6 +278,16 @@ static void await_client(struct link *link)
 	carry(link);
 }
 
+/* A living client may wait long for a CPU. A dead client may have connected before its end. */
+static bool is_abandoned(struct link *link)
+{
+	const int process = pidfd_open(link->client.pid, 0);
+	const bool has_ended = process < 0 ? errno == ESRCH : poll_now(process, POLLIN) & POLLIN;
+
+	close_one(process);
+	return (has_ended || ++link->ticks > MOST_TICKS) && !(poll_now(link->local, POLLIN) & POLLIN);
+}
+
 /* Ends links whose client was killed before connecting, and links to a closed socket
  * (unix-messages.patch). */
 void look_after_links(void)
@@ -293,7 +303,7 @@ void look_after_links(void)
 		if (link->state != AWAITED && !sends)
 			continue;
 		look_later();
-		if (link->state == AWAITED && ++link->ticks > MOST_TICKS) {
+		if (link->state == AWAITED && is_abandoned(link)) {
 			close_end(link->end);
 		} else if (sends && poll_now(link->local, POLLMSG) & POLLMSG) {
 			begin_closing(link);

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from support.clusters import Cluster, kill_daemon, run_in_ramdisk, wait_until
 from support.fifos import Actor, Doing, Refused, acting
 
 pytestmark = pytest.mark.reuses
@@ -681,3 +681,17 @@ def test_daemons_are_killed(trio: Cluster, path: str, victims: tuple[int, ...]) 
             texts.append(server.do("read_all", server.do("accept", listening)))
         # The connections that a killed daemon had made ended at once.
         assert set(texts[:-1]) <= {""}
+
+
+HOLD_UP = """\
+cd /run/ssi/public; rm -f fault.reached; echo unix-proxy wait >fault
+(until [ -e fault.reached ]; do sleep 0.1; done; sleep 16; echo >fault.reached) <&- >&- 2>&- &
+"""
+
+
+@pytest.mark.slow
+def test_a_proxy_waits_for_a_client_on_a_slow_node(shared: Cluster, path: str) -> None:
+    with acting(shared, 1, 2) as (server, client):
+        assert run_in_ramdisk(shared, 2, HOLD_UP).status == 0
+        join(server, client, path)
+    assert run_in_ramdisk(shared, 2, "rm /run/ssi/public/fault.reached").status == 0

@@ -20,6 +20,7 @@ from collections.abc import Awaitable
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.wire import Message
+from ssi.node import faults
 from ssi.node.asking import AGAIN_S, FOREVER_S, Asking
 from ssi.node.cluster import Cluster
 from ssi.node.ics.answering import Call
@@ -131,13 +132,14 @@ class UnixSockets:
             number = secrets.randbits(64)
             wish = Wish(Role.LISTEN, sought.number, owner, sought.kind, read_peer(told), number)
             with await landing.connect(own, node, told) as line:
-                # The proxy waits only seconds for its client, so the server's node answers first.
+                # The proxy's wait for its client is limited, so the server's node answers first.
                 await call.answer()
                 try:
                     with any_pid(own, wish.peer.pid):
                         await self._links.listen(wish, client, line)
                 except OSError as error:
                     raise Refused(error.errno or errno.EIO) from error
+            faults.hit("unix-proxy")
             try:
                 if self._owner(node) != owner:
                     raise NodeLost(f"node{node} was lost")
