@@ -212,6 +212,26 @@ def test_the_number_of_a_group_is_taken_while_a_member_lives(trio: Cluster) -> N
     wait_until(lambda: trio.run(1, "sh", "-c", NEXT_PID, group).strip() == group, "it is free")
 
 
+DIES_LATER = """\
+cd /run/ssi/public; rm -f fault.reached; echo signal-sent wait >fault
+(until [ -e /sysroot/root/forgotten ]; do sleep 0.1; done
+kill -9 "$(cat /run/ssi/ssid.pid)"; rm /sysroot/root/forgotten fault.reached) <&- >&- 2>&- &
+"""
+
+
+@pytest.mark.slow
+def test_a_kill_succeeds_though_its_daemon_dies_after_the_signal(trio: Cluster) -> None:
+    """The next ssid repeats the request when the group's home has forgotten the group."""
+    group = leave_member(trio, f"onnode 2 sh -c '{SLEEPS}'")
+    assert run_in_ramdisk(trio, 3, DIES_LATER).status == 0
+    script = f"kill -- -{group} 2>/dev/null; echo $? >/root/killed"
+    with trio.start(3, "setsid", "--fork", "--wait", "bash", "-c", script):
+        wait_until(lambda: trio.run(1, "sh", "-c", NEXT_PID, group).strip() == group, "it is free")
+        trio.run(1, "touch", "/root/forgotten")
+    wait_until(lambda: trio.try_run(1, "cat", "/root/killed").out, "kill has returned")
+    assert trio.run(1, "cat", "/root/killed") == "0\n"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("lost", ["ssid", "node"])
 def test_a_group_is_found_after_its_home_was_away(trio: Cluster, lost: str) -> None:

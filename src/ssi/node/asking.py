@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Iterable, Mapping
 
 from ssi.common.errors import NodeLost, SsiError, TimedOut
@@ -18,6 +19,7 @@ logger = logging.getLogger(__name__)
 WITHIN_S = 30.0
 FOREVER_S = 1e9
 AGAIN_S = 0.2
+LATELY_S = 60.0
 
 
 class Asking:
@@ -26,6 +28,12 @@ class Asking:
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster
         self._ics = ics
+        self._repeated_s = time.monotonic()
+
+    @property
+    def has_repeated(self) -> bool:
+        """Whether a request was repeated lately. A new ssid may repeat those of the last ssid."""
+        return time.monotonic() - self._repeated_s < LATELY_S
 
     @property
     def node(self) -> int:
@@ -70,6 +78,7 @@ class Asking:
             try:
                 return await self._ics.ask(node, name, body, within_s=within_s)
             except (NodeLost, TimedOut) as error:
+                self._repeated_s = time.monotonic()
                 if self.is_alive(node):
                     logger.info("node%d, %s: %s; asking again", node, name, error)
                     await asyncio.sleep(AGAIN_S)

@@ -14,6 +14,7 @@ from ssi.common import wire
 from ssi.common.errors import NodeLost
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
+from ssi.node import faults
 from ssi.node.asking import Asking
 from ssi.node.cluster import Cluster
 from ssi.node.ics.answering import Call, Handler
@@ -79,6 +80,7 @@ class Foreign:
         ics.serve("signal-thread", self.pass_on(self._answer_signal_thread))
         ics.serve("signal-group", self._answer_signal_group)
         ics.serve("signal-all", self._answer_signal_all)
+        ics.serve("signal-sent", self._answer_sent)
         ics.serve("about", self.pass_on(self._answer_about))
         ics.serve("renice", self.pass_on(self._answer_renice))
 
@@ -243,7 +245,20 @@ class Foreign:
         if info and is_forged(info):
             return Verdict(error=errno.EPERM)
         sending = Sending(pid, thread, number, info, read_caller(call.thread))
-        return await self._ask(pid, "signal", {**self._render(call, sending), "begun": begun})
+        body = {**self._render(call, sending), "begun": begun}
+        return await self._confirm(body, await self._ask(pid, "signal", body))
+
+    async def _confirm(self, body: Message, verdict: Verdict) -> Verdict:
+        """Correct the ESRCH of a repeated request whose first signal has ended the receivers."""
+        faults.hit("signal-sent")
+        if verdict.error != errno.ESRCH or not body["number"] or not self._asking.has_repeated:
+            return verdict
+        words = {"once": body["once"]}
+        answers = await self._asking.ask_all(self._asking.alive, "signal-sent", words)
+        return Verdict() if any(one["sent"] for one in answers.values()) else verdict
+
+    async def _answer_sent(self, call: Call) -> Message:
+        return {"sent": not self._sent.get(wire.get_text(call.body, "once"), NOBODY)["error"]}
 
     def _render(self, call: HeldCall, sending: Sending) -> Message:
         return {
@@ -288,7 +303,7 @@ class Foreign:
         sending = Sending(group, 0, number, b"", read_caller(call.thread))
         body = {**self._render(call, sending), "visited": []}
         if self._asking.is_alive(origin):
-            return await self._ask_node(origin, "signal-group", body)
+            return await self._confirm(body, await self._ask_node(origin, "signal-group", body))
         nodes = self._cluster.known.view.alive if self._cluster.known else frozenset[int]()
         body["visited"] = sorted(nodes)
         verdicts = [await self._ask_node(node, "signal-group", body) for node in sorted(nodes)]
