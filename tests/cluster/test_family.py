@@ -11,7 +11,17 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, set_fault, started, wait_until
+from support.clusters import (
+    FIND_DAEMON,
+    Cluster,
+    Ssi,
+    answers,
+    kill_daemon,
+    run_in_ramdisk,
+    set_fault,
+    started,
+    wait_until,
+)
 from support.families import PROGRAM, Parent, check_empty, move
 from support.terminal import PASSWORD, Terminal, attached
 
@@ -92,6 +102,16 @@ def test_the_end_of_a_placeholder_is_not_the_end_of_its_child(trio: Cluster, par
     for child in children:
         parent.ask("kill", child, signal.SIGTERM)
         assert parent.wait(child) == signal.SIGTERM
+
+
+def test_it_hears_of_changes_while_a_daemon_is_away(trio: Cluster, parent: Parent) -> None:
+    child = parent.fork()
+    move(trio, child, 2)
+    for name, status in ("STOP", signal.SIGSTOP << 8 | 0x7F), ("CONT", CONTINUED):
+        script = f"kill -STOP $daemon; kill -{name} {child}; sleep 0.5; kill -9 $daemon"
+        run_in_ramdisk(trio, 2, FIND_DAEMON + script)
+        assert parent.wait(child) == status
+        wait_until(lambda: answers(trio, 2), "the daemon is back")
 
 
 def test_one_that_ends_meanwhile_is_heard_of_once(trio: Cluster, parent: Parent) -> None:

@@ -117,6 +117,8 @@ class _Job:
     pid: int
     status: int | None = None
     """The status from waitpid; None while the job runs."""
+    change: int | None = None
+    """The status of the job's last stop or continuation."""
 
 
 def _pack_start(
@@ -248,6 +250,11 @@ class Launcher:
         job = self._jobs.get(key)
         return (job.pid, job.status) if job else None
 
+    def change_of(self, key: str) -> int | None:
+        """Return the status of the last stop or continuation of the job under `key`, if any."""
+        job = self._jobs.get(key)
+        return job.change if job else None
+
     async def start(
         self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None = None
     ) -> int:
@@ -376,6 +383,7 @@ class Launcher:
             case _Reply.STARTED:
                 self._jobs[key] = _Job(pid)
             case _Reply.CHANGED:
+                self._jobs[key] = _Job(pid, change=status)
                 self.on_change(key, status)
             case _Reply.ENDED:
                 self._jobs[key] = _Job(pid, status)

@@ -259,13 +259,19 @@ class Bodies:
                 self._forget(body)
                 return
         else:
-            body.pid = job[0]
-            if job[1] is not None:
-                self._take_status(body, job[1])
+            self._catch_up(body, *job)
         if body.phase is Phase.ARRIVES:
             return
         self._start_reporter(body)
         self._tell_closed(body)
+
+    def _catch_up(self, body: Body, pid: int, status: int | None) -> None:
+        """Take the status that the launcher has repeated before this ssid knew the body."""
+        body.pid = pid
+        if status is None and body.phase is Phase.HERE:
+            status = self._client_of(body).change_of(body.job)
+        if status is not None:
+            self._take_status(body, status)
 
     def _tell_closed(self, body: Body) -> None:
         """Report the closed descriptors again: the ghost may have missed the first report."""
