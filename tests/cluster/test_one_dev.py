@@ -21,7 +21,7 @@ DISK = "/dev/loop0"
 
 # Names that need no daemon, tried while this node's daemon is stopped.
 ALIKE = """
-import os, signal, sys
+import os, signal, sys, threading, time
 daemon = next(
     int(name) for name in os.listdir("/run/ssi/proc") if name.isdigit() and int(name) < 1 << 15
     and b"ssi.node" in open(f"/run/ssi/proc/{name}/cmdline", "rb").read()
@@ -36,16 +36,20 @@ def use():
     with open("/dev/null", "w") as file:
         assert os.fstat(file.fileno()) == os.stat(f"/devfs/node{sys.argv[1]}/null")
 use()
-signal.signal(signal.SIGALRM, lambda *_: os.kill(daemon, signal.SIGCONT))
+# A thread: no signal interrupts a request that waits for ssid.
+rescue = threading.Timer(15, os.kill, [daemon, signal.SIGCONT])
+rescue.start()
 os.kill(daemon, signal.SIGSTOP)
-signal.setitimer(signal.ITIMER_REAL, 10)
+begun = time.monotonic()
 try:
+    time.sleep(1.5)  # the kernel's cache of the home's devices expires
     for _ in range(100):
         with open("/dev/null", "w") as file:
             file.write("words")
     assert os.access("/dev/zero", os.R_OK) and os.stat("/dev/urandom").st_rdev
-    left = signal.setitimer(signal.ITIMER_REAL, 0)[0]
+    left = time.monotonic() - begun < 14
 finally:
+    rescue.cancel()
     os.kill(daemon, signal.SIGCONT)
 print("at once" if left else "it waited")
 """

@@ -143,7 +143,7 @@ class Tree:
         node, path = self._inodes.find(request.node)
         if node < 0:
             entry = await self._look_at_home(-node, path)
-            return fuse.pack_attributes(entry.attributes, SHORT_S)
+            return fuse.pack_attributes(entry.attributes, entry.attributes_s)
         if not path:
             return fuse.pack_attributes(self._node_entry(node).attributes, SHORT_S)
         look, _ = await self._ask(node, path)
@@ -171,7 +171,9 @@ class Tree:
         # A folder has only one name, so its number differs from the number under /devfs/nodeN.
         number = self._inodes.number_of(-home, path)
         attributes = Attributes(number, look.mode, 0, look.uid, look.gid, look.mtime_ns, links=2)
-        return Entry(attributes, SHORT_S, SHORT_S)
+        # Each path walk checks the folder's mode, which must not need ssid for /dev/null.
+        valid_s = LONG_S if look is _FOLDER else SHORT_S
+        return Entry(attributes, valid_s, valid_s)
 
     def _own_entry(self, home: int, path: str, status: os.stat_result) -> Entry:
         number = self._inodes.number_of(-home, path)
