@@ -25,8 +25,10 @@ def running(
 
 
 @contextlib.contextmanager
-def standing(stdin: IO[bytes] | None = None) -> Iterator[subprocess.Popen[bytes]]:
+def standing(
+    stdin: IO[bytes] | None = None, pass_fds: Sequence[int] = ()
+) -> Iterator[subprocess.Popen[bytes]]:
     """Have a process that has loaded its libraries and is stopped, so that it maps nothing more."""
-    with running(["sh", "-c", "kill -STOP $$"], stdin=stdin) as process:
+    with running(["sh", "-c", "kill -STOP $$"], stdin=stdin, pass_fds=pass_fds) as process:
         os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOWAIT)
         yield process

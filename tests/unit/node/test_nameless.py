@@ -13,7 +13,7 @@ from ssi.node.migration import nameless
 from ssi.node.migration.belongings import identify
 from ssi.node.migration.images import COMMON_MAGIC, Fields, Image
 from ssi.node.migration.rewrite import FileType
-from support.children import running
+from support.children import standing
 
 OF_FILE = 1 << 6
 
@@ -64,7 +64,7 @@ def test_files_are_found_by_another_name_or_their_handle(tmp_path: Path, images:
             images / "remap-fpath.img", {1: 1, 2: 4, 3: 0}, {1: 2, 2: 0, 3: 1}, {1: 5, 2: 0, 3: 1},
             {1: 3, 2: 0, 3: 2},
         )  # fmt: skip
-        with running(["sleep", "1000"], pass_fds=list(fds)) as process:
+        with standing(pass_fds=list(fds)) as process:
             nameless.find_names(process.pid, images)
     assert names(images) == {
         1: str(tmp_path / "other"), 2: f"/.ssi-handle:{handle}", 3: str(kept), 5: "",
