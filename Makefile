@@ -9,24 +9,25 @@ MANUAL ?= $(PREFIX)/share/man
 DIST ?= build/dist
 
 VENV := .venv
-# Named after the Python, so that another one (an upgrade of Debian) makes the folder anew.
+# Named after the Python, so that another one (an upgrade of Debian) makes the directory anew.
 STAMP := $(VENV)/.stamp-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 PACKAGES := src/ssi/host/packages.txt
 XTERM := src/ssi/web/static/xterm
 PYTEST := $(VENV)/bin/python -P -m pytest
 RUN_TESTS := $(VENV)/bin/python -P tools/run_tests.py
-# Clusters wait more than they compute: four at once keep two processors busy.
+# Clusters wait more than they compute: four at once keep two CPUs busy.
 WORKERS ?= 4
 SEED ?= 1
-MINUTES ?= 30
+# The soak test sees a slow leak only after an hour.
+MINUTES ?= 65
 DISKS ?= 1
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
-# -P keeps the folder one happens to be in off the module path.
+# -P keeps the directory one happens to be in off the module path.
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages demo check check-machines check-cluster check-slow soak test install package uninstall clean help
+.PHONY: setup packages demo check check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
@@ -36,10 +37,12 @@ help:
 	@echo 'make check-machines tests that install two machines in QEMU; for root'
 	@echo 'make check-slow     many nodes, long series of faults, the packages'
 	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS)'
+	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
+	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench'
 	@echo 'make test           everything, from setting up to the last test'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
 	@echo 'make package        a wheel and a Debian package with the images inside, in $(DIST)'
-	@echo 'make clean          remove what setting up and testing left in this folder'
+	@echo 'make clean          remove what setting up and testing left in this directory'
 
 # -- setting up --------------------------------------------------------------------------------
 
@@ -71,7 +74,7 @@ demo: setup
 # -- testing -----------------------------------------------------------------------------------
 
 check: $(STAMP)
-	$(PYTEST) -m 'not slow' tests/lint tests/unit
+	$(PYTEST) -m 'not slow' tests/lint tests/unit tests/simulation
 
 check-machines: ALSO = machines
 check-machines: setup
@@ -80,7 +83,7 @@ check-machines: setup
 check-cluster: $(STAMP)
 	$(PYTEST) -m 'cluster and not slow' tests
 
-# Many kernels on few processors.
+# Many kernels on few CPUs.
 check-slow: ALSO = machines
 check-slow: setup
 	$(PYTEST) -m slow tests
@@ -89,10 +92,18 @@ soak: setup
 	bin/ssi build all
 	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) $(PYTEST) -qs tests/cluster/test_soak.py
 
+fuzz: $(STAMP)
+	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz
+
+bench: ALSO = test
+bench: setup
+	bin/ssi build all
+	$(VENV)/bin/python -m bench.table $(ONLY)
+
 test: ALSO = test
 test: setup
 	bin/ssi doctor || true
-	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/install
+	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/simulation tests/fuzz tests/install
 	bin/ssi build all
 	$(RUN_TESTS) tests/cluster -m 'not slow' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Requests a second at the cluster address, beside an address of IPVS alone, and one server.
 
@@ -10,16 +9,10 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import statistics
 import subprocess
-import sys
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import count_rounds, median_ratio, print_row, running
-
+from bench.rows import count_rounds, report
+from bench.setting import running
 from ssi.common.addresses import CLUSTER_ADDRESS, node_address
 from support.clusters import Cluster, run_in_ramdisk, wait_until
 
@@ -75,16 +68,16 @@ print(json.dumps([len(answered) / seconds, len(failed), longest]))
 BALANCE = f"""
 import sys
 sys.path.insert(0, "/usr/lib/ssi")
-from ssi.node.address.ipvs import Ipvs
-from ssi.node.address.place import Place
-from ssi.node.state.listeners import Port, Protocol
+from ssi.node.services.address.ipvs import Ipvs
+from ssi.node.services.address.interface import Place
+from ssi.node.cluster.state.listeners import Port, Protocol
 node, receives, *servers = map(int, sys.argv[1:])
 place, port = Place("{BARE}", node, "vec0"), Port(Protocol.TCP, {PORT})
 place.receive() if receives else place.leave()
 ipvs = Ipvs("{BARE}")
 ipvs.add(port)
 for server in servers:
-    ipvs.lead(port, server, 1)
+    ipvs.route(port, server, 1)
 """
 
 
@@ -117,11 +110,11 @@ def kill_director(cluster: Cluster, director: int, seconds: float) -> tuple[int,
     return failed, pause
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds on a cluster of three."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3, help="of each kind in a round")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=2, help="of each kind in a round")
     args = parser.parse_args()
     names = {
         "the cluster address": CLUSTER_ADDRESS,
@@ -141,13 +134,12 @@ def main() -> int:
         for server in servers:
             server.kill()
             server.communicate()
-    print_row("", ["requests/s", "of IPVS alone", "of one server"])
-    for name, each in rates.items():
-        ratios = [median_ratio(each, rates[other]) for other in ("IPVS alone", "one server")]
-        print_row(name, [f"{statistics.median(each):.0f}", *(f"{ratio:.2f}" for ratio in ratios)])
-    print_row("director killed", [f"{failed} failed", f"{pause:.1f} s pause"])
-    return 0
+    ours = rates.pop("the cluster address")
+    for name, theirs in rates.items():
+        in_table = name == "IPVS alone"
+        report("requests at the cluster address", "/s", ours, name, theirs, in_table=in_table)
+    print(f"the director was killed: {failed} requests failed, and the pause was {pause:.1f} s")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Two processes work on shared files: on two nodes, and for comparison on one node.
 
@@ -9,8 +8,6 @@ move that a player counted must be in them, or the exit status is 1.
 from __future__ import annotations
 
 import argparse
-import os
-import statistics
 import subprocess
 import sys
 from collections import Counter
@@ -18,18 +15,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import count_rounds, median_ratio, print_row, running, say
-
+from bench.rows import report, say
+from bench.setting import running
 from support.clusters import Cluster
 
-FOLDER = "/root/bench"
+DIRECTORY = "/root/bench"
 TWO, ONE = (1, 2), (1, 1)
 """The nodes of both players."""
 
 SET_UP = f"""
-rm -rf {FOLDER}; mkdir {FOLDER}; cd {FOLDER}
+rm -rf {DIRECTORY}; mkdir {DIRECTORY}; cd {DIRECTORY}
 head -c 8 /dev/zero >number; : >records; : >ball-0; cat >players.py; sync -f .
 """
 
@@ -66,7 +61,9 @@ def _judge_records(said: str, moves: list[int]) -> str:
     return f"of {sum(moves)} records, {lost} lost, {strange} strange" if lost or strange else ""
 
 
-NUMBER = Check(("python3", "-c", f"print(open('{FOLDER}/number', 'rb').read().hex())"), _judge_sum)
+NUMBER = Check(
+    ("python3", "-c", f"print(open('{DIRECTORY}/number', 'rb').read().hex())"), _judge_sum
+)
 
 
 class Game(NamedTuple):
@@ -76,7 +73,7 @@ class Game(NamedTuple):
     check: Check
 
 
-BALL = Check(("sh", "-c", f"cd {FOLDER}; ls -d ball-*"), _judge_ball)
+BALL = Check(("sh", "-c", f"cd {DIRECTORY}; ls -d ball-*"), _judge_ball)
 
 GAMES = {
     "fcntl": Game("fcntl lock, contended", NUMBER),
@@ -84,7 +81,9 @@ GAMES = {
     "mmap": Game("mmap MAP_SHARED, alternating", NUMBER),
     "data": Game("read and write, alternating", NUMBER),
     "rename": Game("rename, alternating", BALL),
-    "append": Game("O_APPEND", Check(("cat", f"{FOLDER}/records"), _judge_records)),
+    "append": Game(
+        "O_APPEND without a lock", Check(("cat", f"{DIRECTORY}/records"), _judge_records)
+    ),
 }
 
 
@@ -101,7 +100,7 @@ def play(cluster: Cluster, game: str, nodes: tuple[int, int], seconds: float) ->
     for me, node in enumerate(nodes):
         argv = [
             "ssi", "exec", "-c", str(cluster.number), str(node), "--",
-            "python3", f"{FOLDER}/players.py", game, str(me), str(seconds),
+            "python3", f"{DIRECTORY}/players.py", game, str(me), str(seconds),
         ]  # fmt: skip
         pipe = subprocess.PIPE
         players.append(cluster.ssi.person.start(argv, stdin=pipe, stdout=pipe, stderr=pipe))
@@ -128,38 +127,26 @@ def measure(cluster: Cluster, game: str, nodes: tuple[int, int], seconds: float)
     return Result(sum(moves) / seconds, "")
 
 
-def show(results: dict[str, list[tuple[Result, Result]]], rounds: int, seconds: float) -> int:
-    """Print medians and median ratios; return how many games went wrong."""
-    print(f"{rounds} rounds of {seconds:g} s in turn; moves of both players in a second, medians")
-    print_row("", ("two nodes", "one node", "two/one", "wrong"))
-    all_wrong = 0
-    for game, played in results.items():
-        two, one = [a.rate for a, _ in played], [b.rate for _, b in played]
-        wrong = sum(bool(result.wrong) for pair in played for result in pair)
-        all_wrong += wrong
-        figures = f"{statistics.median(two):.0f}", f"{statistics.median(one):.0f}"
-        ratio = f"{median_ratio(two, one):.4f}"
-        print_row(GAMES[game].name, (*figures, ratio, str(wrong) if wrong else "none"))
-    return all_wrong
-
-
 def main() -> int:
     """Measure and report; 1 when a game's result was wrong."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=3, help="of each game")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=1, help="of each game")
     parser.add_argument("--games", nargs="+", choices=tuple(GAMES), default=tuple(GAMES))
     args = parser.parse_args()
-    results: dict[str, list[tuple[Result, Result]]] = {game: [] for game in args.games}
+    status = 0
     with running(2) as cluster:
-        for _ in count_rounds(args.rounds):
-            for game in args.games:
-                two, one = (measure(cluster, game, nodes, args.seconds) for nodes in (TWO, ONE))
-                results[game].append((two, one))
-                for nodes, result in ((TWO, two), (ONE, one)):
-                    if result.wrong:
-                        say(f"WRONG: {game}, players on {nodes}, {result.wrong}")
-    return int(show(results, args.rounds, args.seconds) > 0)
+        for game in args.games:
+            rates: dict[tuple[int, int], list[float]] = {TWO: [], ONE: []}
+            for nodes in [TWO, ONE] * args.rounds:
+                result = measure(cluster, game, nodes, args.seconds)
+                rates[nodes].append(result.rate)
+                if result.wrong:
+                    say(f"WRONG: {game}, players on {nodes}, {result.wrong}")
+                    status = 1
+            what, in_table = f"two nodes: {GAMES[game].name}", game not in {"data", "rename"}
+            report(what, "/s", rates[TWO], "on one node", rates[ONE], in_table=in_table)
+    return status
 
 
 if __name__ == "__main__":

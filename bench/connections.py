@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The pause that a client sees when its server moves, beside the same move without a connection.
 
@@ -9,16 +8,10 @@ address, and a client on node 1 by 127.0.0.1. The program without a connection t
 from __future__ import annotations
 
 import argparse
-import os
-import statistics
 import subprocess
-import sys
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import count_rounds, median_ratio, print_row, running
-
+from bench.rows import count_rounds, median_ratio, report
+from bench.setting import running
 from ssi.common.addresses import CLUSTER_ADDRESS
 from support.clusters import Cluster
 from support.talks import ADDRESSES
@@ -111,20 +104,20 @@ def read_stillness(cluster: Cluster, pid: str, told: str) -> float:
     return float(cluster.run(1, "sh", "-c", script))
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds on a cluster of three."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=10)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
     figures: dict[str, list[float]] = {"without a connection": []}
     with running(3, *(f"--address={one}" for one in ADDRESSES)) as cluster:
         told = "/var/tmp/stood"
         alone, server = start(cluster, told), start(cluster, f"{told}2", str(PORT))
         clients = {
-            "client by the cluster's address": Client(cluster, 3, CLUSTER_ADDRESS),
-            "client by its IPv6 address": Client(cluster, 3, ADDRESSES[1]),
-            "client by 127.0.0.1": Client(cluster, 1, "127.0.0.1"),
-            "client by ::1": Client(cluster, 1, "::1"),
+            "client of the cluster address": Client(cluster, 3, CLUSTER_ADDRESS),
+            "client of the IPv6 cluster address": Client(cluster, 3, ADDRESSES[1]),
+            "client of 127.0.0.1": Client(cluster, 1, "127.0.0.1"),
+            "client of ::1": Client(cluster, 1, "::1"),
         }
         figures |= {name: [] for name in clients}
         for _ in count_rounds(args.rounds):
@@ -139,14 +132,13 @@ def main() -> int:
                     figures[name].append(client.read_pause())
         for client in clients.values():
             client.process.communicate()
-    print_row("pause in a move, ms", ["median", "longest", "ratio"])
-    ratios = []
-    for name, each in figures.items():
-        ratios.append(median_ratio(each, figures["without a connection"]))
-        middle, longest = (f"{1000 * one:.0f}" for one in (statistics.median(each), max(each)))
-        print_row(name, [middle, longest, f"{ratios[-1]:.2f}"])
-    return int(max(ratios) > GOAL)
+    still = figures.pop("without a connection")
+    for index, (name, each) in enumerate(figures.items()):
+        what = f"a server moves: pause of a {name}"
+        report(what, "ms", each, "a move without a connection", still, in_table=not index)
+    if max(median_ratio(each, still) for each in figures.values()) > GOAL:
+        raise SystemExit(f"a client's pause is more than {GOAL} times the baseline")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A move's cost for a process with ten times the usual mappings, descriptors or threads.
 
@@ -11,21 +10,18 @@ freed before. "polled" are descriptors that an epoll knows by their former numbe
 from __future__ import annotations
 
 import argparse
-import os
 import statistics
-import sys
 from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import count_rounds, install, median_ratio, print_row, running
-
+from bench.rows import count_rounds, report
+from bench.setting import install, running
 from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
 
 USUAL = {"mappings": 1000, "descriptors": 200, "polled": 100, "threads": 50}
 FACTOR = 10
 PROGRAM = "/usr/local/bin/bench-growth"
 TICKS = 100
+FIGURES = (("two moves", "s"), ("ssids' CPU time", "s"), ("ssids' peak memory", "MB"))
 
 # Prints the time of a move to node 2 and home.
 MOVE = """
@@ -66,9 +62,9 @@ def measure(cluster: Cluster, kind: str, count: int) -> tuple[float, ...]:
     return seconds, (ticks - ticks_before) / TICKS, peak / 1024, (peak - resident) / 1024
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds on a cluster of two."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--kind", choices=USUAL, action="append", help="only this kind")
     args = parser.parse_args()
@@ -82,15 +78,15 @@ def main() -> int:
         for _ in count_rounds(args.rounds):
             for (kind, count), figures in found.items():
                 figures.append(measure(cluster, kind, count))
-    print_row("", ("s", "ssid's s", "peak MB", "growth MB"))
-    for (kind, count), figures in found.items():
-        columns = list(zip(*figures, strict=True))
-        print_row(f"{count} {kind}", (f"{statistics.median(one):.2f}" for one in columns))
-        if count != USUAL[kind]:
-            usual = list(zip(*found[kind, USUAL[kind]], strict=True))
-            print_row("  ratio", (f"{median_ratio(columns[n], usual[n]):.1f}" for n in range(3)))
-    return 0
+    for kind in args.kind or USUAL:
+        count = USUAL[kind]
+        usual, large = (list(zip(*found[kind, count * n], strict=True)) for n in (1, FACTOR))
+        what = f"{count * FACTOR} {kind}"
+        for index, (name, unit) in enumerate(FIGURES):
+            report(f"{what}, {name}", unit, large[index], str(count), usual[index])
+        growth, less = (statistics.median(one[-1]) for one in (large, usual))
+        print(f"{'':10}{what}, growth of the peak: {growth:.1f} MB; {count}: {less:.1f}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,6 +1,5 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An empty question between two nodes' daemons against a bare TCP echo between the same nodes.
+"""An empty request between two nodes' daemons against a bare TCP echo between the same nodes.
 
 Both ends are programs of their own in the ramdisks, of the daemons' own code, with a key and a port
 of their own. The kinds take turns.
@@ -10,15 +9,10 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import statistics
 import subprocess
-import sys
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import median_ratio, print_row, running, say
+from bench.rows import report
+from bench.setting import running
 
 SERVER, CLIENT = 2, 1
 
@@ -26,10 +20,9 @@ COMMON = """
 import asyncio, json, socket, sys, time
 sys.path.insert(0, "/usr/lib/ssi")
 from ssi.common.addresses import node_address
-from ssi.common.wire import put_bytes
-from ssi.node.ics.ics import Ics
-from ssi.node.ics.endpoints import Endpoints
-from ssi.node.state.view import Node, NodeState, View
+from ssi.node.cluster.ics.ics import Ics, Ping
+from ssi.node.cluster.ics.endpoints import Endpoints
+from ssi.node.cluster.state.view import Node, NodeState, View
 
 PORT, ECHO = 340, 341
 VIEW = View(nodes={n: Node(NodeState.UP, "bench", 0.0) for n in (1, 2)})
@@ -37,7 +30,7 @@ VIEW = View(nodes={n: Node(NodeState.UP, "bench", 0.0) for n in (1, 2)})
 def begin(node):
     ics = Ics(node, "bench", "bench", endpoints=Endpoints(port=PORT))
     ics.set_members(VIEW)
-    ics.hear_key({"key": put_bytes(b"b" * 32)})
+    ics.set_key(b"b" * 32)
     return ics
 """
 
@@ -66,7 +59,7 @@ async def measure(once):
         start = time.perf_counter()
         await once()
         took.append(time.perf_counter() - start)
-    return sorted(took)[len(took) // 2] * 1e6
+    return sorted(took)[len(took) // 2]
 
 async def main():
     ics = begin(1)
@@ -76,7 +69,7 @@ async def main():
     line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     async def ask():
-        await ics.ask(2, "ping", within_s=10)
+        await ics.ask(2, Ping(), timeout_s=10)
     async def stream():
         writer.write(b"x" * 64)
         await reader.readexactly(64)
@@ -84,7 +77,7 @@ async def main():
         line.sendall(b"x" * 64)
         line.recv(64)
     async def own():
-        await ics.ask(1, "ping", within_s=10)
+        await ics.ask(1, Ping(), timeout_s=10)
     kinds = {"ask": ask, "asyncio": stream, "bare": bare, "own": own}
     for once in kinds.values():
         await measure(once)
@@ -96,26 +89,23 @@ asyncio.run(main())
 
 
 def show(rounds: list[dict[str, float]]) -> None:
-    """Print medians, and medians of the rounds' ratios."""
-    print_row("", ["us", "of bare"])
+    """Report each kind beside the bare echo."""
     bare = [each["bare"] for each in rounds]
-    for kind, name in {
-        "bare": "TCP echo of 64 bytes, bare",
-        "asyncio": "the same in asyncio's streams",
-        "ask": "empty question to another node",
-        "own": "empty question to itself",
+    for kind, what in {
+        "ask": "empty request between two ssids",
+        "own": "empty request of an ssid to itself",
+        "asyncio": "echo in asyncio's streams",
     }.items():
         took = [each[kind] for each in rounds]
-        print_row(name, [f"{statistics.median(took):.0f}", f"{median_ratio(took, bare):.2f}"])
+        report(what, "µs", took, "TCP round trip", bare, in_table=kind == "ask")
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds on a cluster of two."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--times", type=int, default=500, help="questions of a kind in a round")
+    parser.add_argument("--times", type=int, default=500, help="requests of a kind in a round")
     args = parser.parse_args()
-    say("booting two nodes")
     with running(2) as cluster:
         words = ["ssi", "exec", "-c", str(cluster.number), "--ramdisk"]
         start = cluster.ssi.person.start
@@ -132,11 +122,11 @@ def main() -> int:
         )  # fmt: skip
         assert client.stdout
         found = client.stdout.read()
+        server.kill()
         if not found:
             raise SystemExit("the client said nothing")
         show(json.loads(found))
-    return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

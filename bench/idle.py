@@ -1,57 +1,37 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cost of an idle node to the host: memory, measured in two ways, and processor time.
+"""The cost of idle nodes to the host: memory, and CPU time with and without a monitor.
 
-PSS is the memory that the kernel charges to the processes of a node's group. MemAvailable covers
-the whole host, so unrelated programs change it, too. The bench reads both once they are steady.
+The CPU time covers all processes of the cluster and of the monitor, but not the browser. A monitor
+that adds more than 2 % of a core gives exit status 1.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import socket
 import statistics
 import struct
-import sys
+import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import place_of, print_row, running, say
-
+from bench.rows import count_rounds, report
+from bench.setting import place_of, running
 from ssi.host.uml.process import group_members
 from support.clusters import Cluster
+from support.monitors import Display, browsing, serving_web
+from support.talks import read_line
 
-MIB = 1 << 20
-SETTLED = 0.01
-"""Two readings in a row that differ by less are at rest; three are asked for."""
-SETTLES_WITHIN_S = 90
+NODE_MIB = 160
+GOAL = 2.0
+SETTLE_S = 2
+ALONE = "nobody watches"
 
-
-class Reading(NamedTuple):
-    """The cost of a number of nodes."""
-
-    nodes: int
-    available: int
-    pss: list[int]
-    """Of each node."""
-    own_pss: int
-    """Of the cluster's supervisor, guard and switch, and the way out (passt) of each node."""
-    cpu: list[float]
-    """Of each node: processors."""
-    own_cpu: float
-
-
-def read_available() -> int:
-    """Return the host's MemAvailable."""
-    for line in Path("/proc/meminfo").read_text().splitlines():
-        if line.startswith("MemAvailable:"):
-            return int(line.split()[1]) * 1024
-    raise SystemExit("no MemAvailable in /proc/meminfo")
+Watching = Iterator[tuple[list[int], list[int]]]
+"""Yields the processes of the monitor and of the browser."""
 
 
 def sum_pss(pids: Iterable[int]) -> int:
@@ -66,16 +46,13 @@ def sum_pss(pids: Iterable[int]) -> int:
     return total
 
 
-def sum_cpu(pids: Iterable[int]) -> float:
-    """Return the processor seconds of these processes and of their dead children."""
-    ticks = 0
+def read_cpu_s(pids: Iterable[int]) -> float:
+    """Return the CPU time of these processes, finer than ticks tell it."""
+    total = 0.0
     for pid in pids:
-        try:
-            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        except OSError:
-            continue
-        ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime, cstime
-    return ticks / os.sysconf("SC_CLK_TCK")
+        with contextlib.suppress(OSError):  # the process has ended
+            total += time.clock_gettime(~pid << 3 | 2)  # as clock_getcpuclockid(3)
+    return total
 
 
 def find_own(cluster: Cluster) -> list[int]:
@@ -93,84 +70,98 @@ def find_own(cluster: Cluster) -> list[int]:
     return [guard, supervisor, *(int(pid) for pid in children if int(pid) not in nodes)]
 
 
-def _near(old: int, new: int) -> bool:
-    return abs(new - old) <= SETTLED * old
+@contextlib.contextmanager
+def by_nobody() -> Watching:
+    yield [], []
 
 
-def wait_settled(groups: Iterable[int]) -> None:
-    """Wait until the nodes' memory stays as it is."""
-    groups = list(groups)
-    readings: list[int] = []
-    deadline = time.monotonic() + SETTLES_WITHIN_S
-    while time.monotonic() < deadline:
-        readings.append(sum(sum_pss(group_members(group)) for group in groups))
-        last = readings[-3:]
-        if len(last) == 3 and _near(last[0], last[1]) and _near(last[1], last[2]):
-            return
-        time.sleep(1)
-    raise SystemExit(f"the nodes' memory did not come to rest in {SETTLES_WITHIN_S} s")
+@contextlib.contextmanager
+def by_events(cluster: Cluster) -> Watching:
+    argv = ["ssi", "events", "-c", str(cluster.number)]
+    with cluster.ssi.person.start(argv, stdout=subprocess.PIPE) as process:
+        read_line(process)
+        try:
+            yield [process.pid], []
+        finally:
+            process.terminate()
 
 
-def read_cluster(cluster: Cluster, seconds: float) -> Reading:
-    """Measure the cost of the idle cluster."""
+@contextlib.contextmanager
+def by_top(cluster: Cluster, verb: str, *words: str) -> Watching:
+    with contextlib.closing(
+        Display(cluster, "ssi", verb, "-c", str(cluster.number), *words)
+    ) as top:
+        top.see(f"{cluster.count} nodes up")
+        yield [top.pid], []
+
+
+@contextlib.contextmanager
+def by_web(cluster: Cluster) -> Watching:
+    with serving_web(cluster) as (server, address), browsing() as browser:
+        if not address:
+            raise SystemExit(f"ssi web has ended: {server.communicate()[1].decode()}")
+        page = browser.new_page()
+        page.goto(address)
+        page.get_by_text(f"{cluster.count} nodes up").wait_for()
+        told = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")
+        yield [server.pid], [process["id"] for process in told["processInfo"]]
+
+
+def measure(
+    cluster: Cluster, monitor: list[int], browser: list[int], seconds: float
+) -> list[float]:
+    """Return the per cent of a core of the cluster with the monitor, and of the browser."""
     groups = [node["pid"] for node in cluster.nodes().values()]
     own = find_own(cluster)
-    wait_settled(groups)
-    before = [sum_cpu(group_members(group)) for group in groups], sum_cpu(own)
-    begin = time.monotonic()
+    time.sleep(SETTLE_S)
+    parts = [*own, *monitor, *(pid for group in groups for pid in group_members(group))], browser
+    before = [read_cpu_s(pids) for pids in parts]
     time.sleep(seconds)  # the measured interval
-    passed = time.monotonic() - begin
-    after = [sum_cpu(group_members(group)) for group in groups], sum_cpu(own)
-    return Reading(
-        len(groups),
-        read_available(),
-        [sum_pss(group_members(group)) for group in groups],
-        sum_pss(own),
-        [(b - a) / passed for a, b in zip(before[0], after[0], strict=True)],
-        (after[1] - before[1]) / passed,
-    )
+    return [
+        100 * (read_cpu_s(pids) - then) / seconds for pids, then in zip(parts, before, strict=True)
+    ]
 
 
-def show(readings: list[Reading], at_first: int, seconds: float) -> None:
-    """Print the cost of a node for each cluster size."""
-    print(f"one boot each; idle over {seconds:g} s; MiB, and per cent of one processor")
-    print_row("nodes", (str(one.nodes) for one in readings))
-    rows = {
-        "PSS of a node, median": [statistics.median(one.pss) / MIB for one in readings],
-        "PSS of a node, largest": [max(one.pss) / MIB for one in readings],
-        "MemAvailable less, by node": [
-            (at_first - one.available) / one.nodes / MIB for one in readings
-        ],
-        "PSS of supervisor, switch, passt": [one.own_pss / MIB for one in readings],
-        "CPU of a node, median": [statistics.median(one.cpu) * 100 for one in readings],
-        "CPU of all nodes": [sum(one.cpu) * 100 for one in readings],
-        "CPU of supervisor, switch, passt": [one.own_cpu * 100 for one in readings],
-    }
-    for name, figures in rows.items():
-        print_row(name, (f"{figure:.1f}" for figure in figures))
-    first, last = readings[0], readings[-1]
-    if last.nodes > first.nodes:
-        more = (first.available - last.available) / (last.nodes - first.nodes) / MIB
-        print(
-            f"from {first.nodes} to {last.nodes} nodes, MemAvailable less by node: {more:.1f} MiB"
-        )
+def report_memory(cluster: Cluster) -> None:
+    """Report the proportional set sizes, which the host's other programs do not change."""
+    nodes = [sum_pss(group_members(node["pid"])) for node in cluster.nodes().values()]
+    report("idle node, PSS on the host", "MiB", nodes, "its RAM", [NODE_MIB << 20] * len(nodes))
+    own = [sum_pss(find_own(cluster))]
+    report("supervisor, switch and passt, PSS", "MiB", own, f"the {len(nodes)} nodes", [sum(nodes)])
 
 
-def main() -> int:
+def main() -> None:
     """Measure and report."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--nodes", type=int, nargs="+", default=[1, 3, 8], help="rising")
-    parser.add_argument("--seconds", type=float, default=5, help="of idling")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=4, help="of each monitor in a round")
+    parser.add_argument("--nodes", type=int, default=3, help="at least 2")
     args = parser.parse_args()
-    available, readings = read_available(), []
-    with running(args.nodes[0]) as cluster:
-        for count in args.nodes:
-            say(f"{count} nodes")
-            cluster.restore(*range(1, count + 1))
-            readings.append(read_cluster(cluster, args.seconds))
-    show(readings, available, args.seconds)
-    return 0
+    figures: dict[str, list[list[float]]] = {}
+    with running(args.nodes, "-m", str(NODE_MIB)) as cluster:
+        measure(cluster, [], [], args.seconds)  # the nodes come to rest
+        report_memory(cluster)
+        for _ in count_rounds(args.rounds):
+            for name, watching in {
+                "ssi events": by_events(cluster), "ssi top": by_top(cluster, "top"),
+                ALONE: by_nobody(),
+                "cluster top": by_top(cluster, "exec", "-it", "2", "--", "cluster", "top"),
+                "ssi web": by_web(cluster),
+            }.items():  # fmt: skip
+                with watching as pids:
+                    figures.setdefault(name, []).append(measure(cluster, *pids, args.seconds))
+    alone, costly = [each[0] for each in figures.pop(ALONE)], []
+    for name, rounds in figures.items():
+        total = [each[0] for each in rounds]
+        what = f"{args.nodes} idle nodes under `{name}`, share of a core"
+        report(what, "%", total, ALONE, alone, in_table=name in {"ssi top", "ssi web"})
+        if statistics.median(a - b for a, b in zip(total, alone, strict=True)) > GOAL:
+            costly.append(name)
+    browser = [each[1] for each in figures["ssi web"]]
+    report("Chromium with the page, share of a core", "%", browser, ALONE, alone, in_table=False)
+    if costly:
+        raise SystemExit(f"{', '.join(costly)}: watching costs more than {GOAL:g} % of a core")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,38 +1,32 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Makespans and slowdowns of jobs on simulated nodes, by the code that levels real ones.
 
-The bench simulates processors, memory and time; ssi.node.leveller.gossip spreads the loads, and
-ssi.node.leveller.choice decides. The baselines are a leveller that knows all loads at once and
-moves jobs at no cost (best), jobs dealt out in turn (round robin), and no moves at all. "least" is
-the lower bound that the total work sets: to reach it, jobs would have to change places all the
-time.
+The bench simulates CPUs, memory and time; the leveller's gossip.py spreads the loads, and
+its choice.py decides. The baselines are a leveller that knows all loads at once and
+moves jobs at no cost (best), and jobs dealt out in turn (round robin).
 """
 
 from __future__ import annotations
 
 import argparse
 import dataclasses
-import os
 import random
 import statistics
-import sys
 from collections.abc import Callable, Iterable, Sequence
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import print_row
-
-from ssi.node.leveller import choice
-from ssi.node.leveller.choice import Job, Load
-from ssi.node.leveller.gossip import Gossip
+from bench.rows import report
+from ssi.node.services.leveller import choice
+from ssi.node.services.leveller.choice import Job, Load
+from ssi.node.services.leveller.gossip import Gossip
 
 STEP_S = 0.2
-LOOK_S = 1.0
+POLL_S = 1.0
 PAUSE_S = choice.MOVE_S / 3
 """A process that moves stands still for so long, on nodes that have little else to do."""
 
+SIZES = ((2, 3), (2, 5), (3, 7), (8, 20), (16, 17), (16, 40), (50, 80))
+"""Nodes and jobs."""
+PLACING = "leveller and placement at exec"
 MEMORY_MIB = 1000
 STREAM_S = 1000.0
 """So long jobs come one after the other."""
@@ -62,7 +56,7 @@ class Task:
 
 
 class Cluster:
-    """Nodes of one processor each."""
+    """Nodes of one CPU each."""
 
     def __init__(self, speeds: Sequence[float], tasks: Iterable[Task]) -> None:
         self.now_s = 0.0
@@ -89,7 +83,7 @@ class Cluster:
                 task = self.coming.pop(0)
                 task.node, task.came_s = place(self, task), self.now_s
                 self.nodes[task.node].tasks.append(task)
-            if self.now_s >= looks * LOOK_S:
+            if self.now_s >= looks * POLL_S:
                 looks += 1
                 level(self)
             self.now_s += STEP_S
@@ -122,7 +116,7 @@ class Node:
             if task.paused_s > 0:
                 task.paused_s -= STEP_S
             else:
-                # A moving job uses no processor.
+                # A moving job uses no CPU.
                 task.ran_s += STEP_S / cost * len(self.tasks) / len(running)
         ended = [task for task in running if task.ran_s >= task.work_s]
         for task in ended:
@@ -138,7 +132,7 @@ def level(cluster: Cluster) -> None:
         node.gossip.put(number, node.load(), cluster.now_s)
         words = node.gossip.render(members, cluster.now_s)
         for other in node.gossip.choose_listeners(members):
-            cluster.nodes[other].gossip.hear(words, cluster.now_s)
+            cluster.nodes[other].gossip.merge(words, cluster.now_s)
     for number, node in random.sample(list(cluster.nodes.items()), len(members)):
         while improve(cluster, number, node):
             pass
@@ -201,7 +195,7 @@ def place_best(cluster: Cluster, task: Task) -> int:
 
 WAYS = {
     "best": (place_first, level_at_once), "leveller": (place_first, level),
-    "and at exec": (place_best, level), "round robin": (place_in_turn, stay),
+    PLACING: (place_best, level), "round robin": (place_in_turn, stay),
 }  # fmt: skip
 
 
@@ -246,63 +240,47 @@ def make_stream(length_s: float, every_s: float) -> list[Task]:
 
 
 def show_makespans(sizes: Sequence[tuple[int, int]], work_s: float, rounds: int) -> None:
-    """Print the makespans of jobs, beside the best."""
-    ways = ("leveller", "and at exec", "round robin")
-    print_row("makespan / best", ("least, s", "best, s", *ways, "none", "moves"))
-    for name, make in ("identical", make_identical), ("mixed", make_mixed):
+    """Report the makespans of jobs that begin at once, beside the best."""
+    for kind, make, times in ("equal", make_identical, 1), ("mixed", make_mixed, rounds):
         for nodes, count in sizes:
-            ratios: dict[str, list[float]] = {way: [] for way in (*ways, "none")}
-            leasts, bests, moves = [], [], []
-            for _ in range(rounds if make is make_mixed else 1):
-                tasks = make(count, work_s)
-                works = [task.work_s for task in tasks]
-                leasts.append(max(sum(works) / nodes, *works))
-                bests.append(makespan(run("best", [1.0] * nodes, tasks)))
-                ratios["none"].append(sum(works) / bests[-1])
-                for way in ways:
-                    done = run(way, [1.0] * nodes, tasks)
-                    ratios[way].append(makespan(done) / bests[-1])
-                    if way == "leveller":
-                        moves.append(sum(task.moves for task in done.done) / count)
-            shown = (f"{statistics.mean(each):.2f}" for each in ratios.values())
-            print_row(
-                f"{count} {name} on {nodes}",
-                (
-                    f"{statistics.mean(leasts):.0f}",
-                    f"{statistics.mean(bests):.0f}",
-                    *shown,
-                    f"{statistics.mean(moves):.1f}",
-                ),
-            )
+            jobs = [make(count, work_s) for _ in range(times)]
+            done = {way: [run(way, [1.0] * nodes, tasks) for tasks in jobs] for way in WAYS}
+            bests = [makespan(one) for one in done.pop("best")]
+            what = f"simulation: {count} {kind} jobs on {nodes} nodes"
+            for way, clusters in done.items():
+                report(
+                    f"{what}, {way}", "s", [makespan(one) for one in clusters], "ideal scheduler",
+                    bests, in_table=way == "leveller" and (nodes, count) == SIZES[-1],
+                )  # fmt: skip
+            moves = statistics.mean(task.moves for one in done["leveller"] for task in one.done)
+            print(f"{'':10}{what}: the leveller moves a job {moves:.1f} times")
 
 
-def show_slowdowns(rounds: int, length_s: float) -> None:
-    """Print the average slowdown of a mix of jobs that come one after the other."""
+def show_slowdowns(rounds: int) -> None:
+    """Report the average slowdown of a mix of jobs that come one after the other."""
     found: dict[str, list[float]] = {way: [] for way in WAYS}
     for _ in range(rounds):
         speeds = [random.choice((1.0, 1.0, 1.5)) for _ in range(6)]
-        tasks = make_stream(length_s, 2.0)
+        tasks = make_stream(STREAM_S, 2.0)
         for way, slowdowns in found.items():
             slowdowns.append(slowdown(run(way, speeds, tasks)))
-    least = statistics.mean(found["leveller"])
-    print_row("average slowdown", ("times", "/ leveller"))
+    dealt = found.pop("round robin")
     for way, slowdowns in found.items():
-        mean = statistics.mean(slowdowns)
-        print_row(f"  {way}", (f"{mean:.2f}", f"{mean / least:.2f}"))
+        what = f"simulation: slowdown of arriving jobs on 6 nodes, {way}"
+        report(what, "times", slowdowns, "round robin", dealt, in_table=way == PLACING)
 
 
-def main() -> int:
+def main() -> None:
     """Simulate and report."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=10)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=60, help="of work of a job")
+    parser.add_argument("--all", action="store_true", help="also the smaller clusters")
     args = parser.parse_args()
     random.seed(1)
-    sizes = [(2, 3), (2, 5), (3, 7), (8, 20), (16, 17), (16, 40), (50, 80)]
-    show_makespans(sizes, args.seconds, args.rounds)
-    show_slowdowns(args.rounds, STREAM_S)
-    return 0
+    show_makespans(SIZES if args.all else SIZES[-1:], args.seconds, args.rounds)
+    show_slowdowns(args.rounds)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

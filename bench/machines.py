@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Real machines, as QEMU without KVM: a boot, a crash with each agent, and the mirror's fsync.
 
@@ -8,19 +7,14 @@ The bench installs two clusters, needs root and `make setup ALSO=machines`, and 
 from __future__ import annotations
 
 import argparse
-import os
 import shlex
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import count_rounds, print_compared, print_row, say
-
+from bench.rows import count_rounds, report, say
 from support.debian import WORDS, make_disk
 from support.machines import Machine, boot, make_cluster, make_mirror, rack, survive
 
@@ -44,23 +38,23 @@ def time_boot(machine: Machine, prompt: str, *options: str) -> float:
     return time.monotonic() - began
 
 
-def fetch_kernel(node: Machine, folder: Path) -> list[str]:
+def fetch_kernel(node: Machine, directory: Path) -> list[str]:
     """Return QEMU's options for the node's kernel and initramfs, with a shell as init."""
     options = ["-append", f"{WORDS} root=LABEL=debian ro init=/bin/sh"]
     for option, name in ("-kernel", "vmlinuz"), ("-initrd", "initrd.img"):
         argv = ["ssh", "-nF", str(node.config), "node", f"cat /boot/{name}-$(uname -r)"]
-        (folder / name).write_bytes(subprocess.check_output(argv))
-        options += [option, str(folder / name)]
+        (directory / name).write_bytes(subprocess.check_output(argv))
+        options += [option, str(directory / name)]
     return options
 
 
-def measure_shared(folder: Path, rounds: int) -> None:
+def measure_shared(directory: Path, rounds: int) -> None:
     """Print the boot of a joining node, and the survivor's pause with the default times."""
     boots, bare, by_sight, by_time = [], [], [], []
-    with rack(folder, *make_disk()) as machines:
+    with rack(directory, *make_disk()) as machines:
         first, second, _ = machines
         make_cluster(first, second, "--disk /dev/vdb", f"--bmc {second.bmc_url}")
-        alone = fetch_kernel(first, folder)
+        alone = fetch_kernel(first, directory)
         for _ in count_rounds(rounds):
             boot(second)
             by_sight.append(survive(machines, first, second.pull_plug))
@@ -72,13 +66,13 @@ def measure_shared(folder: Path, rounds: int) -> None:
             by_time.append(survive(machines, first, second.pull_plug))
             second.bmc.send_signal(signal.SIGCONT)
         assert first.console.read_bytes().count(b"the BMC confirms") == rounds
-    print_compared("login, s: node, kernel alone", boots, bare)
-    print_compared("crash to write, s: sbd, IPMI", by_time, by_sight)
+    report("power on to a joining node's login", "s", boots, "the kernel alone", bare)
+    report("crash to the next write, with sbd", "s", by_time, "with IPMI", by_sight)
 
 
-def measure_mirror(folder: Path) -> None:
+def measure_mirror(directory: Path) -> None:
     """Print a write with fsync on the mirror, beside ext4 on the machine's own disk."""
-    with rack(folder, *make_disk(), shared=False) as machines:
+    with rack(directory, *make_disk(), shared=False) as machines:
         make_mirror(machines[0], machines[1])
         for name, node in zip(("leader", "other node"), machines, strict=False):
             node.run("mount /dev/vda1 /mnt")
@@ -86,7 +80,7 @@ def measure_mirror(folder: Path) -> None:
             for path in [*times] * 3:
                 times[path].append(float(node.run(shlex.join(["python3", "-c", SYNCS, path]))))
             mirror, local = times.values()
-            print_compared(f"fsync, ms: {name}, local", mirror, local, 1000)
+            report(f"4 KiB and fsync on the mirror, at the {name}", "ms", mirror, "ext4", local)
 
 
 def main() -> None:
@@ -95,7 +89,6 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=1)
     rounds = parser.parse_args().rounds
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    print_row("", ("first", "second", "ratio"))
     with tempfile.TemporaryDirectory(prefix="ssi-") as name:
         say("installing on a shared disk")
         measure_shared(Path(name), rounds)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Moves of a process between two nodes, beside CRIU alone on one node and a plain TCP copy.
 
@@ -15,16 +14,12 @@ import argparse
 import json
 import os
 import re
-import statistics
-import sys
 from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import install, median_ratio, print_row, running, say
-
-from ssi.node.migration import criu
-from ssi.node.root import USERLAND
+from bench.rows import report, say
+from bench.setting import install, running
+from ssi.node.migration.criu import criu
+from ssi.node.userland.root import USERLAND
 from support.clusters import Cluster
 
 SIZES = (0, 10, 100)
@@ -79,10 +74,10 @@ print(json.dumps(moves))
 BARE = """
 import ctypes, json, os, shutil, subprocess, sys, time
 pid, userland, program, environment, options = json.loads(sys.argv[1])
-folder = "/run/bench"
-shutil.rmtree(folder, ignore_errors=True)
-os.mkdir(folder)
-images = os.open(folder, os.O_RDONLY)
+directory = "/run/bench"
+shutil.rmtree(directory, ignore_errors=True)
+os.mkdir(directory)
+images = os.open(directory, os.O_RDONLY)
 def run(space, *words):
     space = os.open(space, os.O_RDONLY)
     def enter():
@@ -101,7 +96,7 @@ took = run(f"/proc/{pid}/ns/mnt", "dump", "--tree", str(pid), "--network-lock=sk
 while os.path.exists(f"/proc/{pid}"):
     time.sleep(0.01)
 took += run(userland, "restore", "--restore-detached", "--auto-dedup")
-shutil.rmtree(folder)
+shutil.rmtree(directory)
 print(took)
 """
 
@@ -137,7 +132,11 @@ line.recv(1)
 print(time.perf_counter() - start)
 """
 
-MOVES = ("whole there", "whole home", "there", "home")
+MOVES = ("`migrate -w`", "`migrate -w` home", "`migrate`", "`migrate` home")
+IN_TABLE = {
+    0: ("`migrate`", "`migrate`, frozen"),
+    100: ("`migrate`, frozen", "`migrate -w`, frozen"),
+}
 
 Figures = dict[str, list[float]]
 
@@ -156,7 +155,7 @@ def start(cluster: Cluster, mib: int, name: str) -> tuple[int, str]:
 
 def measure_bare(cluster: Cluster, pid: int) -> float:
     """Dump and restore a process on node 1; return how long CRIU took."""
-    options = [word for word in criu.COMMON if word not in {"--libdir", criu.FOLDER}]
+    options = [word for word in criu.COMMON if word not in {"--libdir", criu.DIRECTORY}]
     environment = criu.environment("")
     del environment[criu.VARIABLE]
     words = [pid, os.fspath(USERLAND), criu.PROGRAM, environment, options]
@@ -164,14 +163,14 @@ def measure_bare(cluster: Cluster, pid: int) -> float:
 
 
 def read_rates(cluster: Cluster) -> tuple[float, float]:
-    """Return how fast the last pages came that went to node 2, in MB/s.
+    """Return how fast the last pages came that went to node 2, in bytes a second.
 
     One rate counts from the first page on; the other includes the time the dump takes to read.
     """
     said = cluster.ssi("logs", "-c", str(cluster.number), "-n", "400", "2")
     found = re.findall(r"(\d+) pages in ([\d.]+) s, the first after ([\d.]+) s", said)
     pages, took, read = map(float, found[-1])
-    size = pages * PAGE / 1e6
+    size = pages * PAGE
     return size / (took - read), size / took
 
 
@@ -188,8 +187,7 @@ def run_round(cluster: Cluster, mib: int) -> Figures:
     alone = measure_bare(cluster, bare)
     cluster.run(1, "kill", "-9", str(bare))
     stream, copy = (
-        COPIED_MIB * 2**20 / 1e6 / float(cluster.python(1, SEND, str(COPIED_MIB), word))
-        for word in "-+"
+        COPIED_MIB * 2**20 / float(cluster.python(1, SEND, str(COPIED_MIB), word)) for word in "-+"
     )
     return {
         **{name: [took] for name, (took, _) in moves.items()},
@@ -199,18 +197,27 @@ def run_round(cluster: Cluster, mib: int) -> Figures:
 
 
 def show(mib: int, figures: Figures) -> None:
-    """Print the table of one size."""
-    print_row(NAMES.get(mib, f"{mib} MB"), ("ms", "max", "of bare"))
-    for name in "bare", *(f"{way}{what}" for way in MOVES for what in ("", ", frozen")):
-        each = figures[name]
-        shown = (f"{statistics.median(each) * 1e3:.0f}", f"{max(each) * 1e3:.0f}")
-        print_row(f"  {name}", (*shown, f"{median_ratio(each, figures['bare']):.2f}"))
+    """Report one size."""
+    size = NAMES.get(mib, f"{mib} MB")
+    for name in (f"{way}{what}" for way in MOVES for what in ("", ", frozen")):
+        report(
+            f"process of {size}: {name}", "ms", figures[name], "CRIU alone", figures["bare"],
+            in_table=name in IN_TABLE.get(mib, ()),
+        )  # fmt: skip
+    if mib < COPIED_MIB:
+        return
+    for ours, what in ("sent", "pages"), ("rate", "pages, from the dump's start"):
+        for theirs, baseline in ("copy", "TCP copy into memory"), ("stream", "TCP stream"):
+            report(
+                f"process of {size}: `migrate -w`, {what}", "MB/s", figures[ours], baseline,
+                figures[theirs], in_table=(ours, theirs) == ("sent", "copy"),
+            )  # fmt: skip
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds on a cluster of two."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=7)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--huge", action="store_true", help="also 1 GB: nodes of 3 GB")
     args = parser.parse_args()
     sizes = (*SIZES, 1024) if args.huge else SIZES
@@ -230,23 +237,7 @@ def main() -> int:
         receiver.kill()
     for mib in sizes:
         show(mib, found[mib])
-    small, large = (found[mib] for mib in sizes[1:3])
-    print_row(f"frozen, {sizes[2]} MB by {sizes[1]} MB", ("ratio",))
-    for way in MOVES:
-        name = f"{way}, frozen"
-        print_row(f"  {way}", (f"{median_ratio(large[name], small[name]):.2f}",))
-    print_row("", ("MB/s", "of copy", "of stream"))
-    for mib in sizes[2:]:
-        rates = found[mib]
-        for name, what in (
-            ("copy", "plain TCP copy, memory to memory"), ("stream", "TCP stream, thrown away"),
-            ("sent", f"pages of {mib} MB"), ("rate", "  and read"),
-        ):  # fmt: skip
-            rate = rates[name]
-            ratios = (f"{median_ratio(rate, rates[other]):.2f}" for other in ("copy", "stream"))
-            print_row(what, (f"{statistics.median(rate):.0f}", *ratios))
-    return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

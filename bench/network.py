@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Our switch against a kernel bridge with taps: bytes/s and round trip between two UML nodes.
 
@@ -14,7 +13,6 @@ import asyncio
 import contextlib
 import os
 import signal
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -22,9 +20,9 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1] / "src"))
-
+from bench.rows import count_rounds, median_ratio, report
 from ssi.common import addresses
+from ssi.host.build import cpio, native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.net.switch import Switch
 
@@ -36,7 +34,7 @@ class Figures(NamedTuple):
     """The figures from one boot of two nodes."""
 
     bytes_per_s: float
-    round_trip_us: float
+    round_trip_s: float
 
 
 class Bench(NamedTuple):
@@ -44,50 +42,28 @@ class Bench(NamedTuple):
 
     kernel: Path
     initrd: Path
-    folder: Path
+    directory: Path
     seconds: int
 
 
 # ---- nodes ----
 
 
-def make_initrd(folder: Path) -> Path:
-    """Return an initramfs whose /init is netbench, in the newc format and without any tool."""
-    program = folder / "netbench"
+def make_initrd(directory: Path) -> Path:
+    """Return an initramfs whose /init is netbench."""
+    program = directory / "netbench"
     source = Path(__file__).with_name("netbench.c")
-    subprocess.run(
-        [
-            "cc",
-            "-std=gnu11",
-            "-O2",
-            "-Wall",
-            "-Wextra",
-            "-Werror",
-            "-static",
-            source,
-            "-o",
-            program,
-        ],
-        check=True,
-    )
-    archive = folder / "initrd"
-    archive.write_bytes(
-        cpio_entry("dev", 0o040755)
+    native.compile_program(source, program, ["-static"])
+    entries = [
+        cpio.make_directory("dev"),
         # The kernel opens the console as standard output of /init.
-        + cpio_entry("dev/console", 0o020600, device=(5, 1))
-        + cpio_entry("init", 0o100755, program.read_bytes())
-        + cpio_entry("TRAILER!!!", 0)
-    )
+        cpio.make_character_device("dev/console", 5, 1),
+        cpio.make_file("init", program.read_bytes, executable=True),
+    ]
+    archive = directory / "initrd"
+    with archive.open("wb") as file:
+        cpio.write_archive(entries, file)
     return archive
-
-
-def cpio_entry(
-    name: str, mode: int, content: bytes = b"", device: tuple[int, int] = (0, 0)
-) -> bytes:
-    """Return one member of a newc archive."""
-    fields = [0, mode, 0, 0, 1, 0, len(content), 0, 0, *device, len(name) + 1, 0]
-    head = b"070701" + b"".join(b"%08X" % field for field in fields) + name.encode() + b"\0"
-    return head + bytes(-len(head) % 4) + content + bytes(-len(content) % 4)
 
 
 @contextlib.asynccontextmanager
@@ -98,7 +74,7 @@ async def running_node(
     argv = [
         *prefix,
         os.fspath(bench.kernel),
-        "mem=128M", f"umid=bench{os.getpid()}-{node}", f"uml_dir={bench.folder}",
+        "mem=128M", f"umid=bench{os.getpid()}-{node}", f"uml_dir={bench.directory}",
         f"initrd={bench.initrd}", "con=null", "con0=null,fd:1", "ssl=null", "quiet",
         "seccomp=on", "noreboot", "panic=-1", wire,
         f"node={node}", f"peer={peer}", f"seconds={bench.seconds}",
@@ -134,14 +110,14 @@ async def wait_word(process: asyncio.subprocess.Process, word: str) -> list[str]
 async def figures(client: asyncio.subprocess.Process) -> Figures:
     """Return the figures that the measuring node prints."""
     _, bytes_per_s, round_trip_us = await wait_word(client, "RESULT")
-    return Figures(float(bytes_per_s), float(round_trip_us))
+    return Figures(float(bytes_per_s), float(round_trip_us) / 1e6)
 
 
 # ---- sides ----
 
 
 async def measure_switch(bench: Bench) -> Figures:
-    """Measure over native/switch.c, with the settings that clusters have."""
+    """Measure over native/switch/switch.c, with the settings that clusters have."""
     async with Switch.running() as switch, contextlib.AsyncExitStack() as stack:
         clients = []
         for node, peer in ((2, 0), (1, 2)):
@@ -214,47 +190,46 @@ def bridge() -> Iterator[list[str] | None]:
 
 
 def show(rounds: list[dict[str, Figures]]) -> bool:
-    """Print medians and median ratios; return whether the target is met against every bridge."""
-    met = True
-    print(f"{'':22}{'MB/s':>8}{'us/round trip':>15}{'switch/it':>11}{'its trip/ours':>15}")
-    for side in rounds[0]:
-        rate = statistics.median(r[side].bytes_per_s for r in rounds)
-        trip = statistics.median(r[side].round_trip_us for r in rounds)
-        ratio = statistics.median(r["switch"].bytes_per_s / r[side].bytes_per_s for r in rounds)
-        trips = statistics.median(r[side].round_trip_us / r["switch"].round_trip_us for r in rounds)
-        ratios = "" if side == "switch" else f"{ratio:11.2f}{trips:15.2f}"
-        print(f"{side:22}{rate / 1e6:8.0f}{trip:15.0f}{ratios}")
-        met = met and ratio >= TARGET
-    return met
+    """Report the switch beside each bridge; return whether the target is met against all."""
+    sides = {side: list(zip(*(one[side] for one in rounds), strict=True)) for side in rounds[0]}
+    rates, trips = sides.pop("switch")
+    for index, (side, (their_rates, their_trips)) in enumerate(sides.items()):
+        report("switch, TCP stream", "MB/s", rates, side, their_rates)
+        report("switch, TCP round trip", "µs", trips, side, their_trips, in_table=not index)
+    if not sides:
+        report("switch, TCP stream", "MB/s", rates, "itself, for lack of a bridge", rates)
+        report("switch, TCP round trip", "µs", trips, "itself, for lack of a bridge", trips)
+    return all(median_ratio(rates, theirs) >= TARGET for theirs, _ in sides.values())
 
 
 async def run_rounds(bench: Bench, rounds: int, prefix: Sequence[str] | None) -> bool:
     """Measure all sides `rounds` times in turn."""
     done = []
-    for number in range(rounds):
-        print(f"round {number + 1} of {rounds}", file=sys.stderr)
+    for _ in count_rounds(rounds):
         result = {"switch": await measure_switch(bench)}
         for mtu in (1500, addresses.MTU) if prefix else ():
-            result[f"bridge, mtu {mtu}"] = await measure_bridge(bench, prefix or (), mtu)
+            result[f"kernel bridge, MTU {mtu}"] = await measure_bridge(bench, prefix or (), mtu)
         done.append(result)
     return show(done)
 
 
-def main() -> int:
-    """Return 0 when the switch reaches at least TARGET of the bridge's throughput."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+def main() -> None:
+    """Measure and report; fail when the switch misses its target."""
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--kernel", type=Path, help="a UML kernel (default: the one built)")
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=2, help="of each stream")
     args = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     kernel = args.kernel or find_artifacts().kernel
     if kernel is None:
         raise SystemExit("there is no kernel: run `ssi build kernel`, or give --kernel")
     with tempfile.TemporaryDirectory(prefix="ssi-bench-") as text, bridge() as prefix:
-        folder = Path(text)
-        bench = Bench(kernel.resolve(), make_initrd(folder), folder, args.seconds)
-        return 0 if asyncio.run(run_rounds(bench, args.rounds, prefix)) else 1
+        directory = Path(text)
+        bench = Bench(kernel.resolve(), make_initrd(directory), directory, args.seconds)
+        if not asyncio.run(run_rounds(bench, args.rounds, prefix)):
+            raise SystemExit(f"the switch has less than {TARGET} of a bridge's throughput")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

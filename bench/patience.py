@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Slow nodes stay, and hung or cut-off nodes go: three nodes with default options.
 
@@ -17,13 +16,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.crash import NODES, find_pause
-from bench.setting import print_row, running, say
-
+from bench.recovery import NODES, find_pause
+from bench.rows import say
+from bench.setting import running
 from support.clusters import Cluster, stop_corosync, wait_until
 from support.journal import check_records, start_writers, wait_for_records
 
@@ -62,25 +58,27 @@ def try_fault(cluster: Cluster, name: str, fault: Callable[[], object], *, is_fa
     began = time.monotonic()
     fault()
     if is_fatal:
-        wait_until(lambda: VICTIM not in cluster.nodes(), "the victim is dead", within_s=120)
+        wait_until(lambda: VICTIM not in cluster.nodes(), "the victim is dead", timeout_s=120)
     seen = {node: len(writers[node].records) for node in cluster.nodes()}
     wait_for_records(writers, more_than=seen, by=20, nodes=seen)
     length_s, end = max(find_pause(writers[node], began) for node in seen)
     lost, nodes_lost = check_records(cluster, writers, reader=min(seen)), len(NODES) - len(seen)
     pause_s = end - began if is_fatal else length_s
     records = sum(len(writer.records) for writer in writers.values())
-    print_row(name, (str(nodes_lost), f"{pause_s:.1f}", str(records), str(len(lost))))
+    print(
+        f"{name}: {nodes_lost} nodes lost, a pause of {pause_s:.1f} s, "
+        f"{len(lost)} of {records} writes lost"
+    )
     return not lost and nodes_lost == is_fatal
 
 
 def main() -> int:
     """Measure and report."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=10, help="of the overload")
     minutes = parser.parse_args().minutes
     with running(len(NODES)) as cluster:
         cut_off = ("net", "-c", str(cluster.number), "partition", str(VICTIM))
-        print_row("", ("nodes lost", "pause, s", "writes", "lost"))
         results = [
             try_fault(cluster, name, fault, is_fatal=is_fatal) for name, fault, is_fatal in (
                 (f"{OVERLOAD} times the load, {minutes:g} min", lambda: overload(minutes), False),

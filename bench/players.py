@@ -2,7 +2,7 @@
 """The players of bench/coherence.py: ``players.py GAME ME SECONDS``, two at a time in the nodes.
 
 A player prints "ready", waits for a line, plays for SECONDS, and prints the number of its moves.
-Both players use files beside this script, in a shared folder; nothing else connects them.
+Both players use files beside this script, in a shared directory; nothing else connects them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ps -ef` of a cluster against as many processes of one node, with and without our /proc.
 
@@ -10,16 +9,10 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import os
-import statistics
-import sys
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import count_rounds, median_ratio, print_row, running
-
+from bench.rows import count_rounds, report, say
+from bench.setting import running
 from support.clusters import Cluster
 
 NODES = (1, 2, 3)
@@ -42,7 +35,7 @@ for _ in range(int(sys.argv[1]) + 1):
     lines = subprocess.run(["ps", "-ef"], stdout=subprocess.PIPE, check=True).stdout.count(b"\\n")
     took.append(time.perf_counter() - start)
     time.sleep(0.3)  # what was told lately is not asked for again
-print(statistics.median(took[1:]) * 1e3, took[0] * 1e3, lines - 1)
+print(statistics.median(took[1:]), took[0], lines - 1)
 """
 
 OWN = 'mount --bind /run/ssi/proc /proc && exec python3 -c "$0" "$@"'
@@ -64,18 +57,18 @@ def crowd(cluster: Cluster, node: int, count: int) -> Iterator[None]:
 
 
 def measure(cluster: Cluster, times: int, *, own: bool) -> Sequence[float]:
-    """Return the milliseconds of a ps in node 1 and of the first ps, and the process count."""
+    """Return the seconds of a ps in node 1 and of the first ps, and the process count."""
     words = ["python3", "-c", TIME]
     if own:
         words = ["unshare", "-m", "sh", "-c", OWN, TIME]
     return [float(word) for word in cluster.run(1, *words, str(times)).split()]
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds on a cluster of three."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--times", type=int, default=10, help="calls in a round")
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--times", type=int, default=5, help="calls in a round")
     parser.add_argument("--processes", type=int, default=90)
     args = parser.parse_args()
     figures: dict[str, list[Sequence[float]]] = {"cluster": [], "through": [], "own": []}
@@ -91,19 +84,15 @@ def main() -> int:
             with crowd(cluster, 1, more):
                 figures["own"].append(measure(cluster, args.times, own=True))
                 figures["through"].append(measure(cluster, args.times, own=False))
-    own = [each[0] for each in figures["own"]]
-    print_row("", ["ms", "first, ms", "processes", "ratio"])
-    for key, name in (
-        ("own", "one node, kernel's /proc"), ("through", "one node, our /proc"),
-        ("cluster", "three nodes"),
-    ):  # fmt: skip
-        middle, first, shown = (
-            statistics.median(each[i] for each in figures[key]) for i in range(3)
-        )
-        ratio = median_ratio([each[0] for each in figures[key]], own)
-        print_row(name, [f"{middle:.1f}", f"{first:.1f}", f"{shown:.0f}", f"{ratio:.2f}"])
-    return 0
+    for key, where in ("cluster", "three nodes"), ("through", "one node"):
+        for index, which in enumerate(("", ", first call")):
+            ours, theirs = ([each[index] for each in figures[one]] for one in (key, "own"))
+            report(
+                f"`ps -ef` on {where}{which}", "ms", ours, "one node, the kernel's /proc", theirs,
+                in_table=key == "cluster" and not index,
+            )  # fmt: skip
+    say(f"processes: {', '.join(f'{key} {each[-1][2]:.0f}' for key, each in figures.items())}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

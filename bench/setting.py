@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Shared code of the benches: `ssi` as its user runs it, clusters of their own, medians.
+"""Shared code of the benches: `ssi` as its user runs it, and clusters of their own.
 
 A bench takes an unused cluster number and leaves nothing behind, also when it is interrupted.
 """
@@ -9,16 +9,11 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import statistics
-import sys
 import tempfile
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(1, os.fspath(Path(__file__).resolve().parents[1] / "src"))
-sys.path.insert(2, os.fspath(Path(__file__).resolve().parents[1] / "tests"))
-
-from ssi.host import native
+from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.paths import TOP
@@ -29,10 +24,11 @@ NO_WINDOWS = ("--console", "none")
 
 
 class Ourselves(Person):
-    """The user who runs the bench, with that user's folders."""
+    """The user who runs the bench, with that user's directories."""
 
     def __init__(self) -> None:
         super().__init__(Path.home(), TOP, None)
+        self.state = ClusterPlace(1).state.parents[1]
 
     @property
     def environment(self) -> dict[str, str]:
@@ -76,33 +72,3 @@ def install(cluster: Cluster, source: Path, path: str) -> None:
 def place_of(cluster: Cluster) -> ClusterPlace:
     """Return the place of the cluster's files."""
     return ClusterPlace(cluster.number)
-
-
-def median_ratio(above: Sequence[float], below: Sequence[float]) -> float:
-    """Return the median of the rounds' ratios, which is independent of the machine's speed."""
-    return statistics.median(a / b for a, b in zip(above, below, strict=True))
-
-
-def count_rounds(count: int) -> Iterator[int]:
-    """Yield the rounds' numbers, and tell how far the bench is."""
-    for number in range(count):
-        say(f"round {number + 1} of {count}")
-        yield number
-
-
-def print_compared(
-    name: str, ours: Sequence[float], theirs: Sequence[float], scale: float = 1
-) -> None:
-    """Print a line with the medians of both, times `scale`, and their ratio."""
-    medians = (statistics.median(each) * scale for each in (ours, theirs))
-    print_row(name, (f"{figure:.3g}" for figure in (*medians, median_ratio(ours, theirs))))
-
-
-def print_row(name: str, figures: Iterable[str]) -> None:
-    """Print a line of a table."""
-    print(f"{name:34}" + "".join(f"{figure:>12}" for figure in figures))
-
-
-def say(text: str) -> None:
-    """Tell how far the bench is."""
-    print(text, file=sys.stderr)

@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Jobs on two real nodes: how long all of them take, with the load leveller and in other ways.
 
-best: the lower bound, which is all work divided by the nodes, or the longest job. Each way has the
+The lower bound is all work divided by the nodes, or the longest job. Each way has the
 same jobs, and the ways take turns. The last figure is the cost of levelling on two idle nodes.
 """
 
@@ -10,22 +9,16 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import random
-import statistics
-import sys
-from pathlib import Path
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import print_row, running, say
-
+from bench.rows import report, say
+from bench.setting import running
 from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
 
 NODES = 2
 WAYS = ("leveller", "round robin", "none")
 
-# A job counts rounds, because a move resets the processor time of a process.
+# A job counts rounds, because a move resets the CPU time of a process.
 JOB = """
 import sys
 for _ in range(int(sys.argv[1])):
@@ -55,7 +48,7 @@ assert not any(job.wait() for job in jobs)
 print(time.monotonic() - begin)
 """
 
-# The daemon's processor time, in ticks.
+# The daemon's CPU time, in ticks.
 SPENT = f"{FIND_DAEMON} set -- $(cat /proc/$daemon/stat); echo $((${{14}} + ${{15}}))"
 
 
@@ -67,33 +60,34 @@ def measure(cluster: Cluster, way: str, work: list[float], rate: float) -> float
 
 
 def show(cluster: Cluster, name: str, works: list[list[float]]) -> None:
-    """Print the line of one kind of jobs."""
+    """Report one kind of jobs."""
     took: dict[str, list[float]] = {way: [] for way in WAYS}
     for number, work in enumerate(works):
         rate = float(cluster.python(1, RATE))
-        least = max(sum(work) / NODES, *work)
         for way in WAYS:
             say(f"{name}, round {number + 1} of {len(works)}, {way}")
-            took[way].append(measure(cluster, way, work, rate) / least)
-    print_row(name, (f"{statistics.median(took[way]):.2f}" for way in WAYS))
+            took[way].append(measure(cluster, way, work, rate))
+    least = [max(sum(work) / NODES, *work) for work in works]
+    for way in WAYS:
+        report(f"{name} on two nodes, {way}", "s", took[way], "the lower bound", least)
 
 
 def read_spent(cluster: Cluster) -> int:
-    """Return the processor time of both daemons, in ticks."""
+    """Return the CPU time of both daemons, in ticks."""
     return sum(int(run_in_ramdisk(cluster, node, SPENT).out) for node in (1, 2))
 
 
 def show_idle(cluster: Cluster, seconds: int) -> None:
-    """Print the daemons' processor use on an idle cluster."""
+    """Print the daemons' CPU use on an idle cluster."""
     before = read_spent(cluster)
     cluster.run(1, "sleep", str(seconds))
     spent = read_spent(cluster) - before
-    print_row("idle daemon, % of a core", (f"{spent / seconds / NODES:.2f}",))
+    print(f"an idle ssid uses {spent / seconds / NODES:.2f} % of a core")
 
 
-def main() -> int:
+def main() -> None:
     """Run the rounds."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--jobs", type=int, nargs="+", default=[3, 5], help="so many alike")
     parser.add_argument("--seconds", type=float, default=15, help="of work of a job")
@@ -102,18 +96,16 @@ def main() -> int:
     random.seed(1)
     with running(NODES) as cluster:
         cluster.run(1, "sleep", "10")
-        print_row("time / best", WAYS)
         for count in args.jobs:
-            show(cluster, f"{count} alike", [[args.seconds] * count] * args.rounds)
+            show(cluster, f"{count} equal jobs", [[args.seconds] * count] * args.rounds)
         mixed = [
             [round(args.seconds * random.uniform(0.2, 2), 1) for _ in range(5)]
             for _ in range(args.rounds)
         ]
         if args.mixed:
-            show(cluster, "5 mixed", mixed)
+            show(cluster, "5 mixed jobs", mixed)
         show_idle(cluster, 20)
-    return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Seconds from `ssi start N` until all is up, and until every console has a login prompt.
 
@@ -16,27 +15,15 @@ import os
 import shutil
 import signal
 import socket
-import statistics
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, os.fspath(Path(__file__).resolve().parents[1]))
-
-from bench.setting import (
-    NO_WINDOWS,
-    count_rounds,
-    find_images,
-    median_ratio,
-    place_of,
-    print_row,
-    running,
-)
-
+from bench.rows import count_rounds, report, say
+from bench.setting import NO_WINDOWS, find_images, place_of, running
 from ssi.common import wire
 from ssi.host.build.cpio import make_file, write_archive
 from ssi.host.cluster.client import connect
@@ -97,9 +84,9 @@ def start_cluster(cluster: Cluster, count: int) -> Start:
 # ---- the bare kernel ----
 
 
-def make_ramdisk(images: Images, folder: Path) -> Path:
+def make_ramdisk(images: Images, directory: Path) -> Path:
     """Return the nodes' ramdisk with bare-boot added; the kernel takes archives in a row."""
-    ramdisk = folder / "ramdisk"
+    ramdisk = directory / "ramdisk"
     shutil.copyfile(images.ramdisk, ramdisk)
     script = Path(__file__).with_name("bare-boot")
     with ramdisk.open("ab") as file:
@@ -109,17 +96,17 @@ def make_ramdisk(images: Images, folder: Path) -> Path:
 
 
 @contextlib.contextmanager
-def _bare_kernel(images: Images, ramdisk: Path, folder: Path) -> Iterator[socket.socket]:
+def _bare_kernel(images: Images, ramdisk: Path, directory: Path) -> Iterator[socket.socket]:
     """Run the kernel; yields its console."""
     ours, theirs = socket.socketpair()
     argv = [
-        os.fspath(images.kernel), MEMORY, "umid=bare", f"uml_dir={folder}",
+        os.fspath(images.kernel), MEMORY, "umid=bare", f"uml_dir={directory}",
         f"initrd={ramdisk}", "rdinit=/sbin/bare-boot",
-        f"ubd0={folder / 'root.img'}", f"ubd1={folder / 'swap'}",
+        f"ubd0={directory / 'root.img'}", f"ubd1={directory / 'swap'}",
         "con=null", f"con0=fd:{theirs.fileno()}", "ssl=null",
         "seccomp=on", "panic=-1", "noreboot", "quiet",
     ]  # fmt: skip
-    with ours, (folder / "log").open("wb") as log:
+    with ours, (directory / "log").open("wb") as log:
         process = subprocess.Popen(
             argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
             pass_fds=(theirs.fileno(),), start_new_session=True,
@@ -135,15 +122,15 @@ def _bare_kernel(images: Images, ramdisk: Path, folder: Path) -> Iterator[socket
                 time.sleep(0.01)  # poll: the processes are not the bench's children
 
 
-def start_bare(images: Images, ramdisk: Path, folder: Path) -> Start:
+def start_bare(images: Images, ramdisk: Path, directory: Path) -> Start:
     """Boot the bare kernel on a fresh copy of the root, time it, end it."""
-    copy_disk(images.root, folder / "root.img")
-    make_blank(folder / "swap", 64 << 20)
-    with (folder / "root.img").open("rb") as copy:
+    copy_disk(images.root, directory / "root.img")
+    make_blank(directory / "swap", 64 << 20)
+    with (directory / "root.img").open("rb") as copy:
         os.fsync(copy.fileno())  # or the copy would be written while the kernel boots
     said, mounted = b"", 0.0
     begin = time.monotonic()
-    with _bare_kernel(images, ramdisk, folder) as console:
+    with _bare_kernel(images, ramdisk, directory) as console:
         console.settimeout(DEADLINE_S)
         while PROMPT not in said:
             data = console.recv(4096)
@@ -158,51 +145,45 @@ def start_bare(images: Images, ramdisk: Path, folder: Path) -> Start:
 # ---- report ----
 
 
-def show(bare: Sequence[Start], clusters: dict[int, list[Start]], copy_s: float) -> None:
-    """Print medians and median ratios."""
-    print(f"{len(bare)} rounds in turn, medians in seconds; up: every node has mounted the root")
-    print_row("", ("up", "login", "up/bare", "login/bare"))
-    named = {f"ssi start {count}": starts for count, starts in clusters.items()}
-    for name, starts in [("bare UML", bare), *named.items()]:
-        ups, logins = [s.up for s in starts], [s.login for s in starts]
-        ratios = (
-            median_ratio(ups, [s.up for s in bare]),
-            median_ratio(logins, [s.login for s in bare]),
-        )
-        figures = (statistics.median(ups), statistics.median(logins), *ratios)
-        print_row(name, (f"{figure:.2f}" for figure in figures))
-    print_row("copy of the root, first start only", (f"{copy_s:.2f}",))
+def show(bare: Sequence[Start], clusters: dict[int, list[Start]]) -> None:
+    """Report each size of a cluster."""
+    for count, starts in clusters.items():
+        for index, event in enumerate(("the root is mounted", "the login prompts")):
+            report(
+                f"`ssi start {count}`, until {event}", "s", [one[index] for one in starts],
+                "one bare UML kernel", [one[index] for one in bare], in_table=not index,
+            )  # fmt: skip
 
 
-def time_copy(images: Images, folder: Path) -> float:
+def time_copy(images: Images, directory: Path) -> float:
     """Return the seconds that a copy of the root takes."""
     begin = time.monotonic()
-    copy_disk(images.root, folder / "root.img")
+    copy_disk(images.root, directory / "root.img")
     return time.monotonic() - begin
 
 
-def main() -> int:
+def main() -> None:
     """Measure and report."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--nodes", type=int, nargs="+", default=[1, 3, 15])
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--nodes", type=int, nargs="+", default=[1, 3])
     args = parser.parse_args()
     images = find_images()
     bare: list[Start] = []
     clusters: dict[int, list[Start]] = {count: [] for count in args.nodes}
     # Where the clusters' roots are, too: not in RAM, as /tmp may be.
     with running(1) as cluster, tempfile.TemporaryDirectory(dir=place_of(cluster).state) as text:
-        folder = Path(text)
+        directory = Path(text)
         cluster.ssi("stop", str(cluster.number))
-        copy_s = time_copy(images, folder)
-        ramdisk = make_ramdisk(images, folder)
+        copy_s = time_copy(images, directory)
+        ramdisk = make_ramdisk(images, directory)
         for _ in count_rounds(args.rounds):
-            bare.append(start_bare(images, ramdisk, folder))
+            bare.append(start_bare(images, ramdisk, directory))
             for count, starts in clusters.items():
                 starts.append(start_cluster(cluster, count))
-    show(bare, clusters, copy_s)
-    return 0
+    show(bare, clusters)
+    say(f"a first start also copies the root: {copy_s:.2f} s")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -13,8 +13,8 @@ import time
 from showing import PROGRAMS, Showing, show
 
 NODES = 3
-FOLDER = "/srv/project"
-MAKE = f"make -s -C {FOLDER} clean && time make -s -C {FOLDER} -j$(nproc) && {FOLDER}/sum"
+DIRECTORY = "/srv/project"
+MAKE = f"make -s -C {DIRECTORY} clean && time make -s -C {DIRECTORY} -j$(nproc) && {DIRECTORY}/sum"
 
 
 def build(showing: Showing, shell: str) -> float:
@@ -30,7 +30,7 @@ def play(showing: Showing) -> None:
     showing.ssi("start", str(NODES), "--new", "-m", "512")
     showing.install("gcc", "libc6-dev", "make")
     showing.copy(f"{PROGRAMS}/project.py", f"{PROGRAMS}/compilers.py", "1:/srv")
-    showing.node(1, "/srv/project.py", FOLDER)
+    showing.node(1, "/srv/project.py", DIRECTORY)
 
     showing.title("Built by a shell, on one node")
     alone_s = build(showing, "bash")

@@ -26,7 +26,7 @@ SSI = TOP / "bin/ssi"
 PROGRAMS = "examples/programs"
 """What the examples run in the nodes, as seen from TOP."""
 
-WITHIN_S = 180
+TIMEOUT_S = 180
 ENDS_WITHIN_S = 30
 SHOWN_LINES = 20
 LAST_LINES = 4
@@ -91,7 +91,7 @@ class Job:
     def wait_lines(self, count: int) -> None:
         """Wait until the job has printed the given number of lines in all."""
         with self._heard:
-            self._heard.wait_for(lambda: self._has_ended or len(self.lines) >= count, WITHIN_S)
+            self._heard.wait_for(lambda: self._has_ended or len(self.lines) >= count, TIMEOUT_S)
             if len(self.lines) < count:
                 last = "\n".join(self.lines[-SHOWN_LINES:])
                 raise NotSo(f"{self.command} goes on; it has said:\n{last}")
@@ -162,9 +162,9 @@ class Showing:
         with self._popen(*words, stdin=subprocess.DEVNULL) as process:
             output = ""
             try:
-                output, _ = process.communicate(timeout=WITHIN_S)
+                output, _ = process.communicate(timeout=TIMEOUT_S)
             except subprocess.TimeoutExpired as error:
-                raise NotSo(f"ssi {words[0]} ends within {WITHIN_S} s") from error
+                raise NotSo(f"ssi {words[0]} ends within {TIMEOUT_S} s") from error
             finally:
                 if process.returncode is None:
                     output = _end(process)
@@ -212,8 +212,8 @@ class Showing:
         """Install Debian's packages for all nodes, from where this machine gets its own."""
         if proxies := _read_proxies():
             # The proxies go into a file: they may contain a password, which no command may show.
-            with tempfile.TemporaryDirectory() as folder:
-                file = Path(folder) / "99proxy"
+            with tempfile.TemporaryDirectory() as directory:
+                file = Path(directory) / "99proxy"
                 file.write_text(proxies)
                 self.copy(str(file), "1:/etc/apt/apt.conf.d/")
         apt = "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"

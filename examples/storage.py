@@ -37,9 +37,9 @@ def count_written(writer: Job, name: str) -> int:
     return sum(line.startswith(f"{name} ") for line in writer.lines)
 
 
-def check_records(showing: Showing, folder: Path, writers: dict[int, Job]) -> None:
+def check_records(showing: Showing, directory: Path, writers: dict[int, Job]) -> None:
     """Compare the records in the files with the writers' reports."""
-    files = {name: read_records(folder / name) for name in sorted(FILES)}
+    files = {name: read_records(directory / name) for name in sorted(FILES)}
     showing.check(True, "no record is torn")
     for node, writer in writers.items():
         own = f"node{node}"
@@ -72,9 +72,9 @@ def play(showing: Showing) -> None:
     showing.check(True, "the others have gone on writing")
 
     showing.title("What was written is there")
-    with tempfile.TemporaryDirectory() as folder:
-        showing.copy("-r", "2:/srv/records", folder)
-        check_records(showing, Path(folder) / "records", writers)
+    with tempfile.TemporaryDirectory() as directory:
+        showing.copy("-r", "2:/srv/records", directory)
+        check_records(showing, Path(directory) / "records", writers)
     still_s = max(float(writers[node].lines[-1].split()[3]) for node in (1, 2))
 
     showing.end()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Put xterm.js among the files of `ssi web`: `fetch_xterm.py FOLDER`.
+"""Put xterm.js among the files of `ssi web`: `fetch_xterm.py DIRECTORY`.
 
 The files come from Debian's package, through this machine's mirror. Debian 12 has a version that
 is too old, so the package is that of the nodes' suite.
@@ -24,9 +24,9 @@ FILES = (
 
 
 def fetch(target: Path) -> None:
-    """Make the folder `target` with FILES in it."""
-    with tempfile.TemporaryDirectory() as folder, staged(target) as partial:
-        work = Path(folder)
+    """Make the directory `target` with FILES in it."""
+    with tempfile.TemporaryDirectory() as directory, staged(target) as partial:
+        work = Path(directory)
         apt = Apt(work / "apt", find_mirror())
         apt.update([BuildOptions().suite], Report())
         unpack_deb(apt.download(apt.newest("libjs-xterm"), work), work / "files")

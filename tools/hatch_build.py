@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The build hook of the wheel: hatchling calls this for `make package` and for `pip install URL`.
 
-The wheel has a folder `ssi_home` that is laid out like a checkout. SSI_SHIPPED names a folder with
-built files to bring along; without that variable, the first start builds them.
+The wheel has a directory `ssi_home` that is laid out like a checkout. SSI_SHIPPED names a directory
+with built files to bring along; without that variable, the first start builds them.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Make the wheel and the Debian package from the built images: `package.py FOLDER`."""
+"""Make the wheel and the Debian package from the built images: `package.py DIRECTORY`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import tomllib
 from pathlib import Path
 
 from ssi.cli.completion import render_script
-from ssi.host import native
+from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import TOP
@@ -49,7 +49,7 @@ Description: {description}
 
 
 def write(path: Path, text: str) -> None:
-    """Write a file with its folders; a script becomes executable."""
+    """Write a file with its directories; a script becomes executable."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
     path.chmod(0o755 if text.startswith("#!") else 0o644)
@@ -77,12 +77,12 @@ def install_library(wheel: Path, library: Path) -> None:
     any_python = ["--only-binary=:all:", "--platform=any", "--python-version=3.11"]
     subprocess.run([*install, *any_python, *pure], check=True)
     shutil.rmtree(library / "bin")
-    for record in library.glob("*/direct_url.json"):  # names a folder of this machine
+    for record in library.glob("*/direct_url.json"):  # names a directory of this machine
         record.unlink()
 
 
 def make_deb(wheel: Path, tree: Path, target: Path) -> None:
-    """Make the Debian package in the folder `target`."""
+    """Make the Debian package in the directory `target`."""
     install_library(wheel, tree / LIBRARY)
     share = (tree / LIBRARY / "share").rename(tree / "usr/share")
     for name in PROJECT["scripts"]:
@@ -105,10 +105,10 @@ def main(target: Path) -> None:
     """Make both packages."""
     os.umask(0o022)
     target.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory() as folder:
-        wheel = make_wheel(Path(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        wheel = make_wheel(Path(directory))
         print(shutil.copy(wheel, target))
-        make_deb(wheel, Path(folder) / "tree", target)
+        make_deb(wheel, Path(directory) / "tree", target)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Writes a program of C with its Makefile into a folder: `project.py FOLDER`."""
+"""Writes a program of C with its Makefile into a directory: `project.py DIRECTORY`."""
 
 from __future__ import annotations
 
@@ -63,17 +63,17 @@ def write_file(path: Path, file: int) -> None:
     )
 
 
-def main(folder: Path) -> None:
+def main(directory: Path) -> None:
     """Write all files of the project."""
-    folder.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     for file in range(FILES):
-        write_file(folder / f"part{file}.c", file)
+        write_file(directory / f"part{file}.c", file)
     names = [f"part{file}" for file in range(FILES)]
     declarations = "\n".join(f"unsigned {name}(const unsigned *, unsigned);" for name in names)
     calls = "\n".join(f"\tsum ^= {name}(words, 1000);" for name in names)
-    (folder / "main.c").write_text(MAIN.format(declarations=declarations, calls=calls))
+    (directory / "main.c").write_text(MAIN.format(declarations=declarations, calls=calls))
     objects = " ".join(f"{name}.o" for name in names)
-    (folder / "Makefile").write_text(MAKEFILE.format(objects=objects))
+    (directory / "Makefile").write_text(MAKEFILE.format(objects=objects))
 
 
 if __name__ == "__main__":

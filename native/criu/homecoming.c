@@ -13,8 +13,9 @@
 #include <signal.h>
 #include <stdio.h>
 #include <sys/resource.h>
+#include <unistd.h>
 
-#include "asking.h"
+#include "client.h"
 
 enum { IMAGES = 3, MAX_WORDS = 64, MAX_FILES = 1 << 16, FAILED = 126, USER_ROOM = 4096 };
 
@@ -53,9 +54,9 @@ static int come_home(int argc, char **argv)
 	may_be_again = describe_user(user, sizeof(user));
 	/* ssid answers only the expected process. The answer's descriptor never has the number of
 	 * the connection. */
-	if (!ask_once(argv[1], MOVE_HOME, 0, &answer) || answer.packet.head.verdict != MOVE_GO_ON || answer.fd < 0)
+	if (!ask_once(argv[1], MOVE_HOME, 0, &answer) || answer.packet.head.verdict != MOVE_CONTINUE || answer.fd < 0)
 		return FAILED;
-	variables = list_words(&answer, words, MAX_WORDS - 1);
+	variables = unpack_argv(&answer, words, MAX_WORDS - 1);
 	if (!variables || !words[0] || dup2(answer.fd, IMAGES) != IMAGES || close_range(IMAGES + 1, UINT_MAX, 0))
 		return FAILED;
 	if (may_be_again)

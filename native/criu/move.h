@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * The protocol between the plugin and ssid: one packet each way, in this machine's byte order.
- * ssi.node.migration.barrier is the same in Python.
+ * ssi.node.migration.criu.barrier is the same in Python.
  */
 #ifndef SSI_MOVE_H
 #define SSI_MOVE_H
@@ -47,7 +47,7 @@ enum move_question {
 };
 
 enum move_verdict {
-	MOVE_GO_ON = 1,		/* let the process run */
+	MOVE_CONTINUE = 1,		/* let the process run */
 	MOVE_KILL = 2,
 	MOVE_GHOST = 3,		/* turn the process into a ghost */
 	MOVE_REFUSED = 4,	/* there is no such descriptor */

@@ -5,7 +5,7 @@
  *
  * CRIU connects to LISTENER and passes a descriptor by which the kernel reports each missing page
  * that the process touches (userfaultfd(2)). CONNECTION leads to the page server on the source
- * (kept.h). PAGES lists the missing pages: addresses and numbers of pages, in pairs.
+ * (pagesource.h). PAGES lists the missing pages: addresses and numbers of pages, in pairs.
  *
  * The pager fetches touched pages first, then all the rest. A child that is forked meanwhile misses
  * the same pages. The pager ends silently. If memory is lost, the pager kills the process, and each
@@ -21,13 +21,16 @@
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
+#include <unistd.h>
 
 #include "pages.h"
 #include "proc.h"
@@ -273,7 +276,7 @@ static void fill(size_t place, uint64_t at, const char *data, uint64_t size)
 	}
 }
 
-/* Tells whether a space still misses pages of a piece, and fills some of these pages. */
+/* Returns whether a space still misses pages of a piece, and fills some of these pages. */
 static bool fill_some(size_t place, uint64_t source, uint64_t end, const char *data)
 {
 	const struct space *space = &spaces[place];
@@ -440,7 +443,7 @@ static int meet_restorer(int listener)
 	return criu;
 }
 
-static void hear_restorer(int *criu)
+static void on_restorer(int *criu)
 {
 	uint32_t word = 0;
 
@@ -485,7 +488,7 @@ static void bring(int criu)
 		if (polled[count].revents)
 			take();
 		if (polled[count + 1].revents)
-			hear_restorer(&criu);
+			on_restorer(&criu);
 	}
 	(void)send(connection, &end, sizeof(end), MSG_NOSIGNAL);
 	for (size_t i = 0; i < SPACES; i++)

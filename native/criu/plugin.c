@@ -8,15 +8,25 @@
  * ssid.
  */
 #define _GNU_SOURCE
+#include <errno.h>
 #include <poll.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/ptrace.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/un.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
-#include "asking.h"
+#include "client.h"
 #include "become.h"
-#include "kept.h"
+#include "pagesource.h"
 #include "loose.h"
 #include "move.h"
-#include "sent.h"
+#include "transfer.h"
 
 /* From criu/include/criu-plugin.h, which is a stable interface. */
 enum { STAGE_DUMP = 0 };
@@ -49,13 +59,13 @@ static void ask(uint32_t question, int number, struct answer *answer)
 
 /* -- leaving ---------------------------------------------------------------------------------- */
 
-static int hear_of_process(int pid)
+static int on_process(int pid)
 {
 	static struct answer answer;
 
 	held = pid;
 	ask(MOVE_FROZEN, pid, &answer);
-	return answer.packet.head.verdict == MOVE_GO_ON ? 0 : -1;
+	return answer.packet.head.verdict == MOVE_CONTINUE ? 0 : -1;
 }
 
 static int dump_file(int fd, int id)
@@ -103,7 +113,7 @@ static void kill_held(void)
 /* Takes the words apart that a ghost is made of; false if they are not whole. */
 static bool read_ghost(struct answer *answer, struct ghost *ghost)
 {
-	char **variables = list_words(answer, ghost->words, GHOST_WORDS);
+	char **variables = unpack_argv(answer, ghost->words, GHOST_ARGS);
 
 	if (!variables || !ghost->words[0] || answer->packet.head.variables != 1)
 		return false;
@@ -143,7 +153,7 @@ static void leave(int stage, int result)
 	kept = keep();
 	ask(MOVE_DUMPED, kept, &answer);
 	/* From here on the process ends, and the keeper's memory must stay unchanged. */
-	if (kept > 0 && answer.packet.head.verdict != MOVE_GO_ON)
+	if (kept > 0 && answer.packet.head.verdict != MOVE_CONTINUE)
 		failure = loosen(held, &threads);
 	if (answer.packet.head.verdict == MOVE_HOLD && !failure) {
 		(void)ptrace(PTRACE_SETOPTIONS, held, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
@@ -173,7 +183,7 @@ static int restore_file(int id)
 	static struct answer answer;
 
 	ask(MOVE_FILE, id, &answer);
-	return answer.packet.head.verdict == MOVE_GO_ON ? answer.fd : -1;
+	return answer.packet.head.verdict == MOVE_CONTINUE ? answer.fd : -1;
 }
 
 static int arrive(int pid)
@@ -183,7 +193,7 @@ static int arrive(int pid)
 	/* If CRIU dies, the process must not run: ssid has given no verdict. */
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
 	ask(MOVE_READY, pid, &answer);
-	if (answer.packet.head.verdict != MOVE_GO_ON)
+	if (answer.packet.head.verdict != MOVE_CONTINUE)
 		(void)syscall(SYS_kill, pid, SIGKILL); /* preload.c's kill() would wait for a
 						        * ghost */
 	return 0;
@@ -197,7 +207,7 @@ static int begin(int stage)
 	if (stage != STAGE_DUMP || !line)
 		return 0;
 	ask(MOVE_BEGIN, 0, &answer);
-	if (answer.packet.head.verdict != MOVE_GO_ON || dup2(answer.fd, (int)strtol(line, NULL, 10)) < 0)
+	if (answer.packet.head.verdict != MOVE_CONTINUE || dup2(answer.fd, (int)strtol(line, NULL, 10)) < 0)
 		return -1;
 	close(answer.fd);
 	return 0;
@@ -210,6 +220,6 @@ struct plugin CR_PLUGIN_DESC = {
 		[HOOK_DUMP_EXT_FILE] = (void *)dump_file,
 		[HOOK_RESTORE_EXT_FILE] = (void *)restore_file,
 		[HOOK_RESUME_DEVICES_LATE] = (void *)arrive,
-		[HOOK_CHECKPOINT_DEVICES] = (void *)hear_of_process,
+		[HOOK_CHECKPOINT_DEVICES] = (void *)on_process,
 	},
 };

@@ -8,16 +8,16 @@
  *   as a stand-in's child for an arriving process, as a ghost for a process that comes home. If the
  *   restore fails, the task becomes that ghost again.
  * - Children stay where they are: CRIU sees none. On the target the task forks a placeholder for
- *   each child on another node; a placeholder is a ghost of that child (native/onnode.c).
+ *   each child on another node; a placeholder is a ghost of that child (../bin/onnode.c).
  * - Takers, which share the task's descriptors, wait for its locks: the process must be restored
  *   and held before the source releases the locks. ssid waits until the process has all locks.
  * - /proc is the kernel's own, not the cluster's, and so are /dev and the terminals in /dev/pts. A
  *   mount over the /dev of visitors leads to this node's /dev or to another node's: a process that
  *   has another node's file open there does not come to CRIU.
- * - A file of the root without a name is not copied, but opened again (nameless.h).
+ * - A file of the root without a name is not copied, but opened again (unlinked.h).
  * - CRIU's cached findings about this kernel are in a writable place.
  * - CRIU sends all queued data before waiting for its page server's answer.
- * - CRIU does not see the pages that other processes send (kept.h).
+ * - CRIU does not see the pages that other processes send (pagesource.h).
  * - CRIU puts a process together at addresses for which the pager has no pages (places.h).
  * - Calls in which a thread waits are begun anew, and end when they would have ended (waits.h).
  * - The numbers of timers begin with 0, also for a process that comes home.
@@ -28,26 +28,42 @@
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
 #include <grp.h>
+#include <inttypes.h>
 #include <limits.h>
 #include <linux/major.h>
 #include <linux/sched.h>
 #include <linux/userfaultfd.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/file.h>
 #include <sys/fsuid.h>
 #include <sys/ioctl.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/ptrace.h>
 #include <sys/resource.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/sysmacros.h>
+#include <sys/vfs.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
 
-#include "asking.h"
-#include "fins.h"
-#include "nameless.h"
+#include "client.h"
 #include "pages.h"
 #include "places.h"
 #include "proc.h"
+#include "traced.h"
+#include "unlinked.h"
 #include "waits.h"
 
 #define KNOWN "/run/criu.kdat"
@@ -60,10 +76,10 @@
 #define RELATIVES "/run/ssi/proc/self/fd/3/relatives"
 #define GHOST_PROGRAM "/usr/bin/onnode"
 #define LAUNCHER "/usr/lib/ssi/launcher"
-/* Beside the images: when their clocks were right (src/ssi/node/migration/rewrite.py). */
+/* Beside the images: when their clocks were right (src/ssi/node/migration/criu/rewrite.py). */
 #define CLOCKS "/run/ssi/proc/self/fd/3/clocks"
 
-/* The part of a terminal's number that is its node's (src/ssi/node/devfs/inodes.py). */
+/* The part of a terminal's number that is its node's (src/ssi/node/objects/devfs/inodes.py). */
 enum { TERMINAL_MASK = (1 << 12) - 1 };
 enum { LONGEST = 4200, DECIMALS = 16, DECIMAL = 10, HIGH = 100 };
 /* For how long a process that fails may take to be a ghost. */
@@ -201,10 +217,10 @@ static ssize_t count_from_zero(char *name, ssize_t length)
 	return start + (ssize_t)strlen(digits);
 }
 
-ssize_t readlinkat(int folder, const char *path, char *name, size_t size)
+ssize_t readlinkat(int directory, const char *path, char *name, size_t size)
 {
 	FIND_NEXT(readlinkat);
-	return count_from_zero(name, next(folder, path, name, size));
+	return count_from_zero(name, next(directory, path, name, size));
 }
 
 ssize_t readlink(const char *path, char *name, size_t size)
@@ -323,12 +339,12 @@ static void forget_child_signals(void)
 		continue;
 }
 
-static bool tell_daemon(uint32_t question, int32_t number)
+static bool notify_daemon(uint32_t question, int32_t number)
 {
 	static struct answer answer;
 
 	return ask_once(getenv(MOVE_VARIABLE), question, number, &answer) &&
-		answer.packet.head.verdict == MOVE_GO_ON;
+		answer.packet.head.verdict == MOVE_CONTINUE;
 }
 
 /* CRIU makes timers, from number 0 on, until a timer has the wanted number. The kernel counts the
@@ -362,16 +378,16 @@ static void find_clocks(void)
 
 /* -- memory ------------------------------------------------------------------------------------ */
 
-void *mmap64(void *wish, size_t size, int access, int flags, int fd, off64_t offset)
+void *mmap64(void *hint, size_t size, int access, int flags, int fd, off64_t offset)
 {
-	if (is_restored && !wish && access == PROT_NONE && flags == (MAP_PRIVATE | MAP_ANONYMOUS))
+	if (is_restored && !hint && access == PROT_NONE && flags == (MAP_PRIVATE | MAP_ANONYMOUS))
 		return reserve(size, PLACES);
-	return next_mmap(wish, size, access, flags, fd, offset);
+	return next_mmap(hint, size, access, flags, fd, offset);
 }
 
-void *mmap(void *wish, size_t size, int access, int flags, int fd, off_t offset)
+void *mmap(void *hint, size_t size, int access, int flags, int fd, off_t offset)
 {
-	return mmap64(wish, size, access, flags, fd, offset);
+	return mmap64(hint, size, access, flags, fd, offset);
 }
 
 /* -- the roles change -------------------------------------------------------------------------- */
@@ -408,7 +424,7 @@ static long change_roles(void)
 		(void)next_setsid();
 		(void)sigprocmask(SIG_UNBLOCK, &child, NULL);
 		/* The task would wait for ever for a CRIU that has been killed. */
-		if (!tell_daemon(MOVE_CRIU, 0) || write(told[1], &byte, sizeof(byte)) < 0)
+		if (!notify_daemon(MOVE_CRIU, 0) || write(told[1], &byte, sizeof(byte)) < 0)
 			_exit(1);
 		close(told[0]);
 		close(told[1]);
@@ -490,12 +506,12 @@ static void be_ghost(void)
 {
 	static struct answer answer;
 	const char *user = getenv(MOVE_USER);
-	char *words[GHOST_WORDS], **variables;
+	char *words[GHOST_ARGS], **variables;
 
 	if (!user || !ask_once(getenv(MOVE_VARIABLE), MOVE_BACK, 0, &answer) ||
 	    answer.packet.head.verdict != MOVE_GHOST)
 		return;
-	variables = list_words(&answer, words, GHOST_WORDS);
+	variables = unpack_argv(&answer, words, GHOST_ARGS);
 	if (!variables || !variables[0] || !take_kept(variables[0]))
 		return;
 	/* Otherwise the body would get the signals that CRIU's helpers have caused. */
@@ -504,7 +520,7 @@ static void be_ghost(void)
 		(void)execve(GHOST_PROGRAM, words, variables);
 }
 
-/* Turns the task back into a stand-in, which is a launcher (native/launcher.c). */
+/* Turns the task back into a stand-in, which is a launcher (../launcher/launcher.c). */
 static void be_stand_in(void)
 {
 	static struct answer answer;
@@ -534,7 +550,7 @@ static void __attribute__((destructor)) end(void)
 
 static const int faults[] = { SIGSEGV, SIGBUS, SIGABRT, SIGFPE, SIGILL };
 
-static void hear_fault(int number)
+static void on_fault(int number)
 {
 	end();
 	(void)signal(number, SIG_DFL);
@@ -551,14 +567,14 @@ static void __attribute__((constructor)) begin(void)
 		return;
 	sigemptyset(&set);
 	for (size_t i = 0; i < sizeof(faults) / sizeof(*faults); i++) {
-		(void)signal(faults[i], hear_fault);
+		(void)signal(faults[i], on_fault);
 		sigaddset(&set, faults[i]);
 	}
 	/* A ghost has all signals blocked. */
 	(void)sigprocmask(SIG_UNBLOCK, &set, NULL);
 }
 
-/* Tells whether a failing process soon executes another program or ends. */
+/* Returns whether a failing process soon executes another program or ends. */
 static bool has_gone_back(pid_t pid)
 {
 	const struct timespec step = { .tv_nsec = BACK_STEP_NS };
@@ -657,7 +673,7 @@ static int take_later(struct lock *lock)
 	}
 	while (between > 0 && waitpid(between, &status, __WALL) < 0 && errno == EINTR)
 		continue;
-	told = !status && tell_daemon(MOVE_LOCK, *taker);
+	told = !status && notify_daemon(MOVE_LOCK, *taker);
 	if (!told && *taker > 0)
 		(void)kill(*taker, SIGKILL);
 	(void)munmap(taker, sizeof(*taker));
@@ -698,7 +714,7 @@ int getsockopt(int fd, int level, int option, void *value, socklen_t *size)
 	return result;
 }
 
-/* The firewall asks who has opened a socket (src/ssi/node/firewall.py), and a restored process must
+/* The firewall asks who has opened a socket (src/ssi/node/base/firewall.py), and a restored process must
  * not get a socket that root has opened. The socket's owner does not change. */
 int socket(int family, int type, int protocol)
 {
@@ -752,7 +768,7 @@ static bool are_apart(void)
 	return apart.connection >= 0;
 }
 
-/* If pages follow later, CRIU would wait for requests, but the page server (kept.h) answers these.
+/* If pages follow later, CRIU would wait for requests, but the page server (pagesource.h) answers these.
  * Otherwise CRIU's corked connection would keep data shorter than a frame for a fifth of a
  * second. */
 ssize_t recv(int fd, void *buffer, size_t size, int flags)
@@ -829,7 +845,7 @@ static bool is_apart(const struct page_region *region)
 	return false;
 }
 
-/* Records the scanned pages that go apart (src/ssi/node/migration/pagers.py), and hides these pages
+/* Records the scanned pages that go apart (src/ssi/node/migration/memory/pagers.py), and hides these pages
  * from CRIU, which would look at each. Returns how many regions are left, or -1. */
 static int hide_pages(struct page_region *regions, int count)
 {
@@ -913,7 +929,7 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 		if (!data && is_stopped(pid))
 			(void)next(PTRACE_INTERRUPT, pid, NULL, NULL);
 	}
-	if (request == PTRACE_DETACH && is_criu && let_go(pid))
+	if (request == PTRACE_DETACH && is_criu && release_thread(pid))
 		return 0;
 	return next(request, pid, address, data);
 }

@@ -6,24 +6,14 @@
 #ifndef SSI_TRACED_H
 #define SSI_TRACED_H
 
-#include <errno.h>
-#include <signal.h>
-#include <stdlib.h>
-#include <sys/ptrace.h>
-#include <sys/syscall.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/types.h>
 #include <sys/user.h>
-#include <sys/wait.h>
-#include <time.h>
 
 #include "proc.h"
 
-/* Older headers lack these constants. */
-enum { TRACED_GETSIGMASK = 0x420a, TRACED_SETSIGMASK = 0x420b };
-
 enum { TRACED_STOPS = 64, TRACED_PIECE = 1 << 16, TRACED_STEP_NS = 100000, TRACED_LINE = 256 };
-
-/* More than a red zone. */
-enum { TRACED_BELOW = 1024 };
 
 /* The two-byte instruction that makes a system call. */
 #define SYSTEM_CALL "\x0f\x05"
@@ -31,177 +21,33 @@ enum { TRACED_BELOW = 1024 };
 struct traced {
 	pid_t pid;
 	struct user_regs_struct before;
-	uint64_t mask;		/* the signals that the process has blocked */
+	uint64_t mask; /* the signals that the process has blocked */
 	uint64_t instruction;
 };
 
-/* Returns the address of a system call instruction in a range of memory, 0 for none. */
-static inline uint64_t search_code(int memory, uint64_t start, uint64_t end)
-{
-	static unsigned char code[TRACED_PIECE];
-
-	for (; start < end; start += sizeof(code)) {
-		const size_t size = end - start < sizeof(code) ? end - start : sizeof(code);
-		const ssize_t length = pread(memory, code, size, (off_t)start);
-		const unsigned char *place = length > 0 ? memmem(code, (size_t)length, SYSTEM_CALL, 2) : NULL;
-
-		if (place)
-			return start + (uint64_t)(place - code);
-	}
-	return 0;
-}
-
+#pragma GCC visibility push(hidden)
 /* Returns the address of such an instruction: in the vdso, or in any code if the vdso is
  * unmapped. */
-static inline uint64_t find_instruction(pid_t pid)
-{
-	const int memory = open_proc(pid, "mem", O_RDONLY);
-	uint64_t found = 0;
-
-	for (int any = 0; any <= 1 && !found; any++) {
-		FILE *maps = read_proc(pid, "maps");
-		struct mapping one;
-
-		while (next_mapping(maps, &one, found))
-			if (!strcmp(one.name, "[vdso]") || (any && !strcmp(one.access, "r-xp")))
-				found = search_code(memory, one.start, one.end);
-	}
-	if (memory >= 0)
-		(void)close(memory);
-	return found;
-}
-
-static inline long set_mask(pid_t pid, uint64_t mask)
-{
-	return ptrace((enum __ptrace_request)TRACED_SETSIGMASK, pid, sizeof(mask), &mask);
-}
-
+uint64_t find_instruction(pid_t pid);
+long set_mask(pid_t pid, uint64_t mask);
 /* Blocks all signals of a process and stores the old mask in `mask`; returns false on failure. */
-static inline bool block_signals(pid_t pid, uint64_t *mask)
-{
-	return !ptrace((enum __ptrace_request)TRACED_GETSIGMASK, pid, sizeof(*mask), mask) &&
-		!set_mask(pid, ~(uint64_t)0);
-}
-
+bool block_signals(pid_t pid, uint64_t *mask);
 /* Prepares a process for calls that no signal disturbs. The instruction may be known. Returns 0, or
  * a negative errno. */
-static inline int begin_calls(struct traced *traced, pid_t pid, long options)
-{
-	traced->pid = pid;
-	if (!traced->instruction)
-		traced->instruction = find_instruction(pid);
-	if (!traced->instruction)
-		return -ENOEXEC;
-	/* If CRIU is killed, the process is on neither node: the process ends, as its parent
-	 * sees. */
-	if (ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL | options) ||
-	    ptrace(PTRACE_GETREGS, pid, NULL, &traced->before) || !block_signals(pid, &traced->mask))
-		return -EIO;
-	return 0;
-}
-
+int begin_calls(struct traced *traced, pid_t pid, long options);
 /* Restores the signal mask and the registers of the process. */
-static inline void end_calls(const struct traced *traced)
-{
-	(void)set_mask(traced->pid, traced->mask);
-	(void)ptrace(PTRACE_SETREGS, traced->pid, NULL, &traced->before);
-	(void)ptrace(PTRACE_SETOPTIONS, traced->pid, NULL, PTRACE_O_TRACESYSGOOD);
-}
-
-static inline bool read_word(pid_t pid, const char *name, char *word, size_t size)
-{
-	const int file = open_proc(pid, name, O_RDONLY);
-	ssize_t length;
-
-	if (file < 0)
-		return false;
-	length = read(file, word, size - 1);
-	(void)close(file);
-	word[length > 0 ? length : 0] = 0;
-	return length > 0;
-}
-
-static inline bool is_zombie(pid_t pid)
-{
-	char line[TRACED_LINE];
-	const char *name_end = read_word(pid, "stat", line, sizeof(line)) ? strrchr(line, ')') : NULL;
-
-	return !name_end || !strncmp(name_end, ") Z", 3);
-}
-
+void end_calls(const struct traced *traced);
+bool read_text(pid_t pid, const char *name, char *word, size_t size);
 /* Waits until waitpid() has a status of a traced thread; false if no status will come. The kernel
  * reports the first thread of a killed process only after the other traced threads are reaped. */
-static inline bool await_status(pid_t pid)
-{
-	const struct timespec step = { .tv_nsec = TRACED_STEP_NS };
-	const int options = WEXITED | WNOWAIT | __WALL;
-	siginfo_t info;
-
-	for (bool has_ended = false;; has_ended = is_zombie(pid)) {
-		if (waitid(P_PID, (id_t)pid, &info, options | WNOHANG))
-			return false;
-		if (info.si_pid || has_ended)
-			return info.si_pid;
-		if (!waitid(P_ALL, 0, &info, options) && info.si_pid == pid)
-			return true;
-		/* The status of another thread stays for its own caller. */
-		(void)nanosleep(&step, NULL);
-	}
-}
-
+bool await_status(pid_t pid);
 /* Goes on to the next stop of the process. Other traced threads may end meanwhile: an exec waits
  * until the tracer has reaped the other threads. */
-static inline bool go_on(pid_t traced, int *status, pid_t waited)
-{
-	pid_t pid;
-
-	if (ptrace(PTRACE_SYSCALL, traced, NULL, NULL) || (waited == traced && !await_status(traced)))
-		return false;
-	do
-		pid = waitpid(waited, status, __WALL);
-	while (pid >= 0 ? pid != traced : errno == EINTR);
-	return pid == traced && WIFSTOPPED(*status);
-}
-
+bool resume(pid_t traced, int *status, pid_t waited);
 /* Has the traced process make a system call; returns the result of the call. */
-static inline long call(const struct traced *traced, long number, uint64_t a, uint64_t b, uint64_t c, uint64_t d,
-		 uint64_t e)
-{
-	const pid_t waited = number == SYS_execve ? -1 : traced->pid;
-	struct user_regs_struct regs = traced->before;
-	int status, stops = 0;
-
-	regs.rip = traced->instruction;
-	regs.rax = (uint64_t)number;
-	regs.orig_rax = UINT64_MAX;
-	regs.rdi = a;
-	regs.rsi = b;
-	regs.rdx = c;
-	regs.r10 = d;
-	regs.r8 = e;
-	regs.r9 = 0;
-	if (ptrace(PTRACE_SETREGS, traced->pid, NULL, &regs))
-		return -errno;
-	/* Count the stops at entry and exit. Other stops do not count, nor does the exit of an
-	 * earlier call: a new child returns from such a call. */
-	for (int tries = 0; tries < TRACED_STOPS && stops < 2; tries++) {
-		if (!go_on(traced->pid, &status, waited))
-			return -ESRCH;
-		if (status >> 16 == PTRACE_EVENT_EXEC)
-			return 0;
-		if (WSTOPSIG(status) != (SIGTRAP | 0x80))
-			continue;
-		if (ptrace(PTRACE_GETREGS, traced->pid, NULL, &regs))
-			return -EIO;
-		stops += regs.orig_rax == (uint64_t)number;
-	}
-	return stops == 2 ? (long)regs.rax : -EIO;
-}
-
+long call(const struct traced *traced, long number, uint64_t a, uint64_t b, uint64_t c, uint64_t d, uint64_t e);
 /* Returns an address below the used stack of the process. */
-static inline uint64_t find_room(const struct traced *traced)
-{
-	return (traced->before.rsp - TRACED_BELOW) & ~(uint64_t)15;
-}
+uint64_t find_scratch(const struct traced *traced);
+#pragma GCC visibility pop
 
 #endif

@@ -8,10 +8,17 @@
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
+#include <stddef.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
-#include "../local.h"
+#include "../lib/local.h"
 #include "ssi.h"
 
 enum { NUMBER_BYTES = 24, NAME_BYTES = 256 };
@@ -415,9 +422,9 @@ char *cluster_name(void)
 
 int cluster_ssiconfig(void)
 {
-	struct stat folder;
+	struct stat directory;
 
-	return !stat(LOCAL_FOLDER, &folder);
+	return !stat(LOCAL_DIRECTORY, &directory);
 }
 
 int clusternode_get_ip(clusternode_t node, struct sockaddr *address, int *length)

@@ -3,7 +3,7 @@
  * libssi: a program's queries about its cluster. Link with -lssi.
  *
  * The calls come from libcluster (OpenSSI and Cluster Infrastructure for Linux). Each call asks the
- * node daemon, waits up to ten seconds while the daemon restarts, and is safe in any thread.
+ * node daemon, waits while the daemon restarts, and is safe in any thread.
  *
  * -1 means failure, with errno: ENOSYS on a machine that is not a cluster node, EINVAL for an
  * invalid node number or state, EPERM for a call that needs root, ETIMEDOUT if there is no answer.

@@ -36,7 +36,7 @@ void begin_calls(void)
 
 	(void)clock_gettime(CLOCK_BOOTTIME, &now);
 	last_end = (uint32_t)(now.tv_sec * 10) + (uint32_t)(now.tv_nsec / 100000000);
-	see_version(last_end << 32);
+	begin_versions(last_end << 32);
 }
 
 uint64_t make_number(int bits)
@@ -51,7 +51,7 @@ uint64_t make_number(int bits)
 /* -- ends --------------------------------------------------------------------------------------- */
 
 /* Skips the descriptors of ghosts, which ssid tracks itself. */
-void tell_end(enum frame_type type, const struct end *end, int fd)
+void report_end(enum frame_type type, const struct end *end, int fd)
 {
 	const struct frame head = {
 		.length = (uint32_t)end->told, .type = (uint8_t)type, .kind = end->kind, .owner = end->owner,
@@ -59,16 +59,16 @@ void tell_end(enum frame_type type, const struct end *end, int fd)
 	};
 
 	if ((end->owner || end->told) && !is_holder)
-		tell_daemon_with(&head, end->more, fd);
+		notify_daemon_with(&head, end->more, fd);
 }
 
-void tell_ends(void)
+void report_ends(void)
 {
 	for (const struct end *end = ends; end; end = end->next)
-		tell_end(FRAME_HELD, end, -1);
+		report_end(FRAME_HELD, end, -1);
 	for (const struct call *call = calls; call; call = call->next)
 		if (call->state == CALL_REMOVES)
-			tell_removal(call);
+			report_removal(call);
 }
 
 struct end *find_end(uint8_t kind, uint32_t owner, uint64_t number)
@@ -96,7 +96,7 @@ struct end *add_end(struct end like)
 	end->next = ends;
 	end->number = like.number ? like.number : ++last_end;
 	ends = end;
-	tell_end(FRAME_HELD, end, -1);
+	report_end(FRAME_HELD, end, -1);
 	return end;
 }
 
@@ -109,14 +109,14 @@ void close_end(struct end *end)
 		call->end = NULL;
 		answer(call, end->holder ? -EIO : -EBADF, NULL, 0);
 	}
-	tell_end(FRAME_GONE, end, -1);
+	report_end(FRAME_GONE, end, -1);
 	if (end->holder)
 		(void)kill(end->holder, SIGKILL);
 	end->fd = close_one(end->fd);
 	if (kinds[end->kind]->forget)
 		kinds[end->kind]->forget(end);
 	/* An answer of this node may have stirred the end, and run_calls() would close the end again. */
-	end->stirs = false;
+	end->pending = false;
 	retire(end->more);
 	retire(end);
 }
@@ -174,7 +174,7 @@ static void send_answer(const struct call *call, const void *data, size_t kept)
 		data = room;
 	}
 	if (call->by_daemon)
-		tell_daemon(&head, data);
+		notify_daemon(&head, data);
 	else
 		answer_peer(call->head.owner, &head, data);
 }
@@ -194,7 +194,7 @@ void keep_data(struct call *call, const void *data)
 	call->data = call->own;
 }
 
-void tell_answer(struct call *call, const void *data, size_t kept)
+void deliver_answer(struct call *call, const void *data, size_t kept)
 {
 	if (kept && !call->by_daemon)
 		note_copied(call->head.kind, call->object);
@@ -223,9 +223,9 @@ void answer(struct call *call, int64_t result, const void *data, size_t length)
 		call->state = call->removes && result >= 0 ? CALL_REMOVES : CALL_DONE;
 		keep_data(call, data);
 		if (call->state == CALL_REMOVES)
-			tell_removal(call);
+			report_removal(call);
 	} else {
-		tell_answer(call, data, 0);
+		deliver_answer(call, data, 0);
 	}
 }
 
@@ -364,7 +364,7 @@ void drop_owner(uint32_t owner)
 
 /* -- waiting ------------------------------------------------------------------------------------ */
 
-static void go_on(void *what, short events)
+static void resume(void *what, short events)
 {
 	struct call *call = what;
 
@@ -372,40 +372,40 @@ static void go_on(void *what, short events)
 	if (call->state != CALL_WAITS)
 		return;
 	if (call->worker)
-		hear_worker(call);
+		on_worker(call);
 	else
 		attempt(call);
 }
 
-static void hear_end(void *what, short events)
+static void on_end(void *what, short events)
 {
 	struct end *end = what;
 
 	(void)events;
-	end->stirs = true;
+	end->pending = true;
 }
 
 void await_end(struct end *end, int fd, short events)
 {
 	if (fd >= 0)
-		await(fd, events, hear_end, end);
+		await(fd, events, on_end, end);
 }
 
 void run_calls(void)
 {
 	for (struct end *end = ends; end; end = end->next)
-		while (end->stirs) {
-			end->stirs = false;
+		while (end->pending) {
+			end->pending = false;
 			kinds[end->kind]->run(end);
 		}
-	tell_done();
+	send_done();
 }
 
 void await_calls(void)
 {
 	for (struct end *end = ends; end; end = end->next)
 		if (end->holder)
-			await(end->fd, POLLIN, hear_holder, end);
+			await(end->fd, POLLIN, on_holder, end);
 		else if (kinds[end->kind]->await)
 			kinds[end->kind]->await(end);
 	for (struct call *call = calls; call; call = call->next) {
@@ -419,6 +419,6 @@ void await_calls(void)
 			await_time(AGAIN_MS);
 		}
 		if (call->fd >= 0)
-			await(call->fd, call->events, go_on, call);
+			await(call->fd, call->events, resume, call);
 	}
 }

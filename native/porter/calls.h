@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Declarations for the files that serve the calls of other nodes: calls.c, workers.c and kept.c.
+ * Declarations for the files that serve the calls of other nodes: calls.c, workers.c and snapshots.c.
  */
 #ifndef SSI_CALLS_H
 #define SSI_CALLS_H
@@ -21,20 +21,20 @@ bool is_remembered(const struct call *call);
 /* Copies `data` into the call: a frame's data is valid only while the porter handles the frame. */
 void keep_data(struct call *call, const void *data);
 /* Sends the answer, followed by `kept` bytes of the snapshot in `saved`. */
-void tell_answer(struct call *call, const void *data, size_t kept);
+void deliver_answer(struct call *call, const void *data, size_t kept);
 
 /* -- workers.c ----------------------------------------------------------------------------------- */
 
 void end_worker(struct call *call);
-void hear_worker(struct call *call);
-void hear_holder(void *what, short events);
+void on_worker(struct call *call);
+void on_holder(void *what, short events);
 
-/* -- objects that outlive this node: kept.c ------------------------------------------------------- */
+/* -- objects that outlive this node: snapshots.c ------------------------------------------------------- */
 
-void tell_removal(const struct call *call);
+void report_removal(const struct call *call);
 /* Recreates an object of a dead node. */
 void restore_object(struct call *call);
 /* Answers the calls on such objects that finished in this turn, with the objects' snapshots. */
-void tell_done(void);
+void send_done(void);
 
 #endif

@@ -15,7 +15,7 @@ enum {
 	OWNERS_NODE = 0xff,		/* the bits of an owner that are the node's number */
 };
 
-enum step { GOES_ON, WAITS, ENDS };
+enum step { CONTINUES, WAITS, ENDS };
 
 static int opener = -1;
 static pid_t opener_pid;
@@ -77,7 +77,7 @@ static void give_up(struct link *link, const char *what, int error)
 }
 
 /* Inserts the descriptions of the last `count` files before the message in `out`. */
-static bool tell_files(struct link *link, const int *fds, size_t count)
+static bool send_files(struct link *link, const int *fds, size_t count)
 {
 	const uint64_t first = link->first + count_files(&link->held) - count;
 	struct unix_frame frame = { .kind = UNIX_FILE };
@@ -126,7 +126,7 @@ static void take_rights(struct link *link, struct msghdr *message)
 		clear(&link->out);
 		if (!is_theirs)
 			give_up(link, "taken", is_cut ? EMFILE : ENOMEM);
-	} else if (count && !tell_files(link, fds, count)) {
+	} else if (count && !send_files(link, fds, count)) {
 		give_up(link, "described", EIO);
 	}
 }
@@ -148,7 +148,7 @@ static bool fill_out(struct link *link)
 
 	if (length_of(&link->out) || link->local_ended || count_files(&link->held) > MOST_HELD)
 		return false;
-	place = make_room(&link->out, sizeof(frame) + part.iov_len);
+	place = reserve_space(&link->out, sizeof(frame) + part.iov_len);
 	if (!place)
 		abort();
 	part.iov_base = place + sizeof(frame);
@@ -174,7 +174,7 @@ static bool fill_out(struct link *link)
 }
 
 /* Tells which files the other side need not keep open any more, once there is room. */
-static bool tell_opened(struct link *link)
+static bool send_opened(struct link *link)
 {
 	if (!link->opened || length_of(&link->out))
 		return false;
@@ -225,12 +225,12 @@ static void ask_opener(void)
 }
 
 /* Receives an opened file; gives up the pending request if the opener has died. */
-static void hear_opener(void *what, short events)
+static void on_opener(void *what, short events)
 {
 	struct link *link = next_link(NULL);
 	struct frame opened;
 	int error = ECHILD, fd;
-	const ssize_t got = hear_packet(opener, &opened, sizeof(opened), &fd);
+	const ssize_t got = receive_packet(opener, &opened, sizeof(opened), &fd);
 
 	(void)what;
 	(void)events;
@@ -257,7 +257,7 @@ static void hear_opener(void *what, short events)
 			abort();
 		if (error)
 			give_up(link, "opened", error);
-		link->end->stirs = true;
+		link->end->pending = true;
 	} else if (fd >= 0) {
 		close(fd);
 	}
@@ -267,7 +267,7 @@ static void hear_opener(void *what, short events)
 void await_opener(void)
 {
 	if (opener >= 0)
-		await(opener, POLLIN, hear_opener, NULL);
+		await(opener, POLLIN, on_opener, NULL);
 }
 
 /* Starts to open a file once its whole description has arrived. */
@@ -288,7 +288,7 @@ static enum step begin_file(struct link *link, const struct unix_frame *frame)
 	memcpy(told, &passed, sizeof(passed));
 	link->opens = TO_OPEN;
 	ask_opener();
-	return GOES_ON;
+	return CONTINUES;
 }
 
 /* -- from the other node ---------------------------------------------------------------------- */
@@ -358,13 +358,13 @@ static enum step give_data(struct link *link, struct unix_frame frame)
 		return WAITS;
 	if (done == frame.length) {
 		consume(in, sizeof(frame) + done);
-		return GOES_ON;
+		return CONTINUES;
 	}
 	/* The rest gets a head of its own. */
 	in->begin += done;
 	frame.length -= (uint32_t)done;
 	memcpy(in->data + in->begin, &frame, sizeof(frame));
-	return GOES_ON;
+	return CONTINUES;
 }
 
 /* Handles the first frame in `in`. */
@@ -392,17 +392,17 @@ static enum step obey_frame(struct link *link, struct unix_frame frame)
 		return ENDS;
 	}
 	consume(&link->in, sizeof(frame));
-	return GOES_ON;
+	return CONTINUES;
 }
 
 /* Handles the received frames; returns false if the link has ended. */
 static bool deliver(struct link *link)
 {
-	enum step step = GOES_ON;
+	enum step step = CONTINUES;
 	struct unix_frame frame;
 
 	link->in_waits = false;
-	while (step == GOES_ON && !link->opens && link->state == CARRIED && length_of(&link->in) >= sizeof(frame)) {
+	while (step == CONTINUES && !link->opens && link->state == CARRIED && length_of(&link->in) >= sizeof(frame)) {
 		memcpy(&frame, begin_of(&link->in), sizeof(frame));
 		step = obey_frame(link, frame);
 	}
@@ -436,10 +436,10 @@ static void finish(struct link *link)
 
 void run_link(struct link *link)
 {
-	bool goes_on = true;
+	bool continues = true;
 
-	for (int pass = 0; goes_on && pass < MOST_PASSES && link->state == CARRIED; pass++) {
-		goes_on = fill_in(link);
+	for (int pass = 0; continues && pass < MOST_PASSES && link->state == CARRIED; pass++) {
+		continues = fill_in(link);
 		if (!deliver(link) ||
 		    (link->state == CARRIED && link->line_ended && !link->in_waits && !link->opens)) {
 			close_end(link->end);
@@ -447,8 +447,8 @@ void run_link(struct link *link)
 		}
 		if (link->state != CARRIED)
 			break;
-		goes_on |= tell_opened(link);
-		goes_on |= fill_out(link);
+		continues |= send_opened(link);
+		continues |= fill_out(link);
 		flush(link);
 		if (link->state == CARRIED && is_over(link))
 			begin_closing(link);

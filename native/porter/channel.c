@@ -70,7 +70,7 @@ static ssize_t read_channel(void *place)
 	return got > 0 ? read(asked[0], place, (size_t)got) : got;
 }
 
-/* A kernel without fuse-restart.patch refuses ERESTARTSYS, and the caller would wait for ever. */
+/* A kernel without cuse-forwarder.patch refuses ERESTARTSYS, and the caller would wait for ever. */
 static void write_interrupted(const void *refused)
 {
 	struct fuse_out_header out;
@@ -195,7 +195,7 @@ static struct request *add_request(enum request_state state, const void *data, s
 	return request;
 }
 
-static void tell_interrupt(const struct request *request)
+static void report_interrupt(const struct request *request)
 {
 	const struct {
 		struct fuse_in_header head;
@@ -206,7 +206,7 @@ static void tell_interrupt(const struct request *request)
 	};
 	const struct frame head = { .type = FRAME_REQUEST, .length = sizeof(interrupt) };
 
-	tell_daemon(&head, &interrupt);
+	notify_daemon(&head, &interrupt);
 }
 
 /* Truncates a write to the limit of ssid's packets: the caller sees a short write. */
@@ -215,30 +215,30 @@ static void limit_request(struct request *request)
 	struct fuse_in_header *in = (void *)request->packet;
 	struct fuse_write_in *write = (void *)(in + 1);
 
-	if (in->opcode != FUSE_WRITE || write->size <= FRAME_MOST_TOLD)
+	if (in->opcode != FUSE_WRITE || write->size <= FRAME_MOST_PACKET)
 		return;
-	in->len -= write->size - FRAME_MOST_TOLD;
-	write->size = FRAME_MOST_TOLD;
+	in->len -= write->size - FRAME_MOST_PACKET;
+	write->size = FRAME_MOST_PACKET;
 	request->length = in->len;
 }
 
-static void tell_request(const struct request *request)
+static void report_request(const struct request *request)
 {
 	const struct frame head = {
 		.type = FRAME_REQUEST, .id = request->unique, .length = (uint32_t)request->length,
 		.value = request->about,
 	};
 
-	tell_daemon(&head, request->packet);
+	notify_daemon(&head, request->packet);
 	if (request->cancelled)
-		tell_interrupt(request);
+		report_interrupt(request);
 }
 
 void repeat_requests(void)
 {
 	for (const struct request *request = requests; request; request = request->next)
 		if (request->state == REQUEST_DECIDED)
-			tell_request(request);
+			report_request(request);
 }
 
 void take_reply(const struct frame *head, const void *data)
@@ -283,7 +283,7 @@ static void decide(const struct fuse_in_header *in)
 		((struct fuse_in_header *)(void *)request->packet)->pid = (uint32_t)ghost;
 		request->about = REQUEST_OF_GHOST;
 	}
-	tell_request(request);
+	report_request(request);
 }
 
 /* Answers at once if the ioctl is unknown, or if the kernel has not fetched the argument yet. */
@@ -405,16 +405,16 @@ static size_t prepare(struct frame *head, const struct fuse_in_header *in, const
 	}
 }
 
-static void ask_there(const struct fuse_in_header *in, uint64_t handle, const struct leading *leading)
+static void ask_there(const struct fuse_in_header *in, uint64_t handle, const struct route *route)
 {
 	struct frame head = {
-		.type = FRAME_CALL, .kind = kind_of(leading->handle), .owner = leading->owner, .id = in->unique & ~RESENT,
-		.end = end_of(leading, handle),
+		.type = FRAME_CALL, .kind = kind_of(route->handle), .owner = route->owner, .id = in->unique & ~RESENT,
+		.end = end_of(route, handle),
 	};
 	struct request *request;
 	size_t at;
 
-	if (!leading->owner && !(leading->flags & LEAD_MOVES)) {
+	if (!route->owner && !(route->flags & ROUTE_MOVES)) {
 		say(in->unique, -EIO, NULL, 0, NULL, 0);
 		return;
 	}
@@ -440,7 +440,7 @@ static void interrupt(uint64_t unique)
 		cancel_request(request);
 	} else if (request && !request->cancelled) {
 		request->cancelled = true;
-		tell_interrupt(request);
+		report_interrupt(request);
 	}
 }
 
@@ -448,17 +448,17 @@ static void take_request(const struct fuse_in_header *in)
 {
 	const uint64_t handle = *(const uint64_t *)(in + 1);
 	const bool is_far = has_handle(in) && kind_of(handle) != KIND_PROCESS;
-	const struct leading *leading = is_far ? find_way(handle) : NULL;
+	const struct route *route = is_far ? find_route(handle) : NULL;
 	/* A process that closes a ghost's descriptor does not wait for ssid to record the close. */
 	const bool closes = in->opcode == FUSE_RELEASE && !in->nodeid && kind_of(handle) == KIND_FILE;
 	const uint64_t unique = in->unique;
 
 	if (in->opcode == FUSE_INTERRUPT)
 		interrupt(((const struct fuse_interrupt_in *)(in + 1))->unique);
-	else if (!is_far || (leading && in->opcode == FUSE_READ && leading->flags & LEAD_DECIDED))
+	else if (!is_far || (route && in->opcode == FUSE_READ && route->flags & ROUTE_DECIDED))
 		decide(in);
-	else if (leading)
-		ask_there(in, handle, leading);
+	else if (route)
+		ask_there(in, handle, route);
 	else	/* the handle led to a node that has died */
 		say(in->unique, -EIO, NULL, 0, NULL, 0);
 	if (closes)
@@ -506,13 +506,13 @@ bool is_for_daemon(struct request *request, int64_t result)
 	request->state = REQUEST_DECIDED;
 	request->about |= REQUEST_IN_BACKGROUND;
 	limit_request(request);
-	tell_request(request);
+	report_request(request);
 	return true;
 }
 
 /* -- the channel ----------------------------------------------------------------------------------- */
 
-static void hear_kernel(void *what, short events)
+static void on_channel(void *what, short events)
 {
 	(void)what;
 	(void)events;
@@ -552,5 +552,5 @@ void take_channel(int fd)
 void await_channel(void)
 {
 	if (channel >= 0)
-		await(channel, POLLIN, hear_kernel, NULL);
+		await(channel, POLLIN, on_channel, NULL);
 }

@@ -17,14 +17,14 @@
 #include <sys/syscall.h>
 
 /* Returns an O_PATH descriptor for a file below the userland's /dev; -1 and errno. */
-static int find_device(int folder, const char *path)
+static int find_device(int directory, const char *path)
 {
 	const struct open_how how = {
 		.flags = O_PATH | O_CLOEXEC | O_NOFOLLOW,
 		.resolve = RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS,
 	};
 
-	return (int)syscall(SYS_openat2, folder, path, &how, sizeof(how));
+	return (int)syscall(SYS_openat2, directory, path, &how, sizeof(how));
 }
 
 static int open_found(int found, int flags)
@@ -49,21 +49,21 @@ static int64_t open_device(struct call *call)
 	static const char *const devices = "/dev";
 	const struct given given = read_given(call);
 	char path[PATH_MAX];
-	int folder, found, fd;
+	int directory, found, fd;
 
 	if (!given.length || given.length >= sizeof(path))
 		return -EINVAL;
 	(void)snprintf(path, sizeof(path), "%.*s", (int)given.length, (const char *)given.data);
-	if (!open_folders(&devices, &folder, 1) || !become(&given))
+	if (!open_directories(&devices, &directory, 1) || !become(&given))
 		return -errno;
 	/* Set last: the kernel clears this signal when a process changes its IDs. */
 	(void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-	found = find_device(folder, path);
+	found = find_device(directory, path);
 	fd = found < 0 ? -1 : open_found(found, (int)call->head.value);
 	if (fd < 0)
 		return -errno;
 	close(found);
-	close(folder);
+	close(directory);
 	call->end->fd = fd;
 	has_offsets = lseek(fd, 0, SEEK_CUR) >= 0;
 	call->value = !has_offsets;

@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <termios.h>
 
-enum { MOST_HELD = 64 };	/* higher descriptors are the ghost's own (../onnode.c) */
+enum { MOST_HELD = 64 };	/* higher descriptors are the ghost's own (../bin/onnode.c) */
 
 static uint64_t ghost_of(uint64_t number)
 {

@@ -12,10 +12,10 @@
 
 enum {
 	FRAME_VERSION = 2,
-	FRAME_PORT = 330,	/* where porters listen: below 512, as ssid's (ssi.node.ics.endpoints) */
+	FRAME_PORT = 330,	/* where porters listen: below 512, as ssid's (ssi.node.cluster.ics.endpoints) */
 	FRAME_MOST_IO = 256 * 1024,	/* bytes read or written at once */
 	FRAME_MOST_DATA = FRAME_MOST_IO + 4096,	/* including the kernel's headers */
-	FRAME_MOST_TOLD = 128 * 1024,	/* the limit for a packet to or from ssid */
+	FRAME_MOST_PACKET = 128 * 1024,	/* the limit for a packet to or from ssid */
 	FRAME_TOKEN = 32,
 	FRAME_SUB_BITS = 20,	/* of a handle and an end: a ghost's descriptor */
 };
@@ -36,11 +36,11 @@ enum frame_type {
 	/* From ssid. ssid also sends the frames above, on behalf of any owner. With FLAG_THERE a
 	 * frame addresses an object of another node, `owner`, on behalf of this node. */
 	FRAME_PEERS = 16,	/* data: struct frame_peer for each live node, this node first */
-	FRAME_LEAD = 17,	/* id: a handle of /dev/ssi; owner, end: its new target; flags: enum
-				 * frame_lead. Without an owner the handle leads nowhere */
+	FRAME_ROUTE = 17,	/* id: a handle of /dev/ssi; owner, end: its new target; flags: enum
+				 * frame_route. Without an owner the handle leads nowhere */
 	FRAME_CHANNEL = 18,	/* with a descriptor: the channel of /dev/ssi's requests */
 	FRAME_REPLY = 19,	/* id: of a REQUEST; data: the answer for the kernel */
-	FRAME_LISTENER = 20,	/* with a descriptor: the listener for system calls (../filter.h) */
+	FRAME_LISTENER = 20,	/* with a descriptor: the listener for system calls (../launcher/filter.h) */
 	FRAME_JUDGED = 21,	/* id: of a SYSCALL that ssid has answered */
 	FRAME_CLEARED = 22,	/* end: an object that was REMOVED, and that no other node knows any more */
 
@@ -49,7 +49,7 @@ enum frame_type {
 	FRAME_HELD = 33,	/* owner, end, data: an object that other nodes have open; a new
 				 * ssid receives a frame for each */
 	FRAME_GONE = 34,	/* end: an object that is now closed */
-	FRAME_TOLD = 35,	/* to a new ssid, after the HELD frames; value: 1 if the porter has a channel */
+	FRAME_LISTED = 35,	/* to a new ssid, after the HELD frames; value: 1 if the porter has a channel */
 	FRAME_SYSCALL = 36,	/* data: struct seccomp_notif. ssid judges the call and answers the
 				 * kernel directly */
 	FRAME_UNDOES = 37,	/* value: a process that uses SEM_UNDO on other nodes; ssid reports
@@ -96,18 +96,18 @@ enum frame_operation {
 	/* Relays, for ssid; `end` is the relay's number. OPEN creates a relay, and comes with the
 	 * far end or a descriptor that keeps the far end open; data: the path of the state file;
 	 * offset: the far end's handle, 0 if the far end itself came along. The relay rests until
-	 * GO_ON. */
+	 * CONTINUE. */
 	OPERATION_FREEZE = 40,	/* with the process's socket; data: a path, to which the porter
 				 * writes the relay's state */
 	OPERATION_GIVE_BACK = 41,	/* the same arguments; the relay takes the file's bytes */
-	OPERATION_GO_ON = 42,
+	OPERATION_CONTINUE = 42,
 
 	/* Connections by named Unix sockets, for ssid; `end` is the connection's id; value: enum
 	 * unix_role (unix.h). */
-	OPERATION_CONNECT = 48,	/* data: struct unix_wish, struct file_name, struct unix_bound,
+	OPERATION_CONNECT = 48,	/* data: struct unix_connect, struct file_name, struct unix_bound,
 				 * groups. For a client of another node; returns the server's IDs
 				 * (struct unix_peer, groups) */
-	OPERATION_LISTEN = 49,	/* with the line to the other porter; data: struct unix_wish, struct unix_client, groups.
+	OPERATION_LISTEN = 49,	/* with the line to the other porter; data: struct unix_connect, struct unix_client, groups.
 				 * For a client of this node */
 	OPERATION_CARRY = 50,	/* with the line to the other porter; follows CONNECT */
 	OPERATION_FINISH = 51,	/* datagrams: the client sends no more; the connection ends when drained */
@@ -135,7 +135,7 @@ enum frame_flags {
 	FLAG_STANDS = 2,	/* of OPEN: the end was open on a node that died, so the open does
 				 * not wait for the other side */
 	FLAG_FORCE = 4,		/* of a terminal: ssid has checked that the caller may use the terminal */
-	FLAG_MESSAGES = 8,	/* of a message socket: the data is messages as in messages.h, cut
+	FLAG_MESSAGES = 8,	/* of a message socket: the data is messages as in ../lib/messages.h, cut
 				 * anywhere; value of a write: 1 if the data begins a message */
 	FLAG_KEPT = 16,		/* the home remembers the answer until ssid, not this porter, sends DONE */
 	FLAG_FORGOTTEN = 32,	/* the home forgets the answer: repeating the call is harmless */
@@ -149,10 +149,10 @@ enum { RESULT_BACKGROUND = -4000 };	/* the caller is in the background and must 
  * and as data the descriptors that the ghost keeps (uint32_t) if not all; CLOSE closes all. */
 enum { FRAME_GHOST = (1 << FRAME_SUB_BITS) - 1 };
 
-enum frame_lead {
-	LEAD_MOVES = 1,		/* an heir takes the object if its home dies: callers wait for the next LEAD */
-	LEAD_DECIDED = 2,	/* ssid decides whether a process may read */
-	LEAD_ALL = 4,		/* without an owner: ssid has announced all handles of this kind */
+enum frame_route {
+	ROUTE_MOVES = 1,		/* an heir takes the object if its home dies: callers wait for the next ROUTE */
+	ROUTE_DECIDED = 2,	/* ssid decides whether a process may read */
+	ROUTE_ALL = 4,		/* without an owner: ssid has announced all handles of this kind */
 };
 
 struct frame {
@@ -194,7 +194,7 @@ struct frame_kept {
 enum frame_ipc { IPC_SEMAPHORES = 0, IPC_QUEUE = 1, IPC_MEMORY = 2, IPC_ANY = 3 };
 
 #define FRAME_IPC(kind, id) ((uint64_t)(kind) << 32 | (uint32_t)(id))
-/* The handle of a whole range (../filter.h), given the handle of an object in the range. */
+/* The handle of a whole range (../launcher/filter.h), given the handle of an object in the range. */
 #define FRAME_IPC_RANGE(handle) \
 	(((handle) & (uint64_t)0xff << 56) | FRAME_IPC(IPC_ANY, (uint32_t)(handle) >> 14 & 0x3ff))
 
@@ -208,7 +208,7 @@ struct frame_peer {
 	unsigned char ours[FRAME_TOKEN], theirs[FRAME_TOKEN];	/* tokens to send and to expect */
 };
 
-/* A file of the root by its handle, as the kernel has it in FUSE_OPEN (image/kernel/patches/cuse-fifos.patch). */
+/* A file of the root by its handle, as the kernel has it in FUSE_OPEN (image/kernel/patches/cuse-foreign.patch). */
 struct file_name {
 	uint32_t type, words;
 	uint32_t handle[8];

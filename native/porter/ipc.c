@@ -484,7 +484,7 @@ static bool set_next(uint32_t kind, int id)
 static int64_t make_object(uint64_t object, const struct about *about)
 {
 	const struct given creator = { .caller = { .uid = about->cuid, .gid = about->cgid } };
-	const struct frame wish = {
+	const struct frame request = {
 		.end = FRAME_IPC(kind_of(object), about->key), .offset = about->count, .value = IPC_CREAT | IPC_EXCL | 0600,
 	};
 	int64_t made = -EPERM;
@@ -492,7 +492,7 @@ static int64_t make_object(uint64_t object, const struct about *about)
 	if (!set_next(kind_of(object), id_of(object)))
 		return -errno;
 	if (become(&creator))
-		made = failing(get_object(&wish));
+		made = failing(get_object(&request));
 	become_root(&creator);
 	if (made < 0 || made == id_of(object))
 		return made;
@@ -544,7 +544,7 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
 	for (uint32_t i = 0; i < count; i++)
 		if (values[i])
 			given.operations[used++] = (struct sembuf){
-				.sem_num = (unsigned short)i, .sem_op = (short)-values[i], .sem_flg = SEM_UNDO | IPC_NOWAIT,
+				.sem_num = (unsigned short)i, .sem_op = (short)-(short)values[i], .sem_flg = SEM_UNDO | IPC_NOWAIT,
 			};
 	head.length = (uint32_t)(sizeof(given.caller) + used * sizeof(given.operations[0]));
 	if (used)
@@ -555,7 +555,8 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
  * processes on live nodes. */
 static bool make_values(int id, const struct about *about, struct reader *from)
 {
-	static int32_t sums[MOST_SEMAPHORES], values[MOST_SEMAPHORES];
+	static int64_t sums[MOST_SEMAPHORES];
+	static int32_t values[MOST_SEMAPHORES];
 	const size_t size = about->count * sizeof(values[0]);
 	struct reader undos;
 	struct value one;
@@ -564,7 +565,7 @@ static bool make_values(int id, const struct about *about, struct reader *from)
 	for (uint32_t i = 0; i < about->count; i++) {
 		if (!take_saved(from, &one, sizeof(one)))
 			return false;
-		sums[i] = one.value + one.undo;
+		sums[i] = (int64_t)one.value + one.undo;
 	}
 	undos = *from;
 	for (uint32_t i = 0; i < about->undos; i++) {

@@ -9,7 +9,7 @@
 #include "porter.h"
 #include "unix.h"
 
-#include "../buffer.h"
+#include "../lib/buffer.h"
 
 enum { MOST_HELD = 1024 };	/* files of one link that the other side has not opened yet */
 

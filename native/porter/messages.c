@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Messages of message sockets (../messages.h), which callers read and write in pieces.
+ * Messages of message sockets (../lib/messages.h), which callers read and write in pieces.
  */
 #include "porter.h"
-#include "../messages.h"
+#include "../lib/messages.h"
 
 /* The partial messages of an end, received and to be sent. */
 struct cut {

@@ -123,13 +123,13 @@ static bool take_there(void *what, const struct frame *head, const unsigned char
 	return true;
 }
 
-static void hear_there(void *what, short events)
+static void on_outgoing(void *what, short events)
 {
 	struct peer *peer = what;
 
 	if (peer->connecting)
 		end_connect(peer);
-	else if (!line_hear(&peer->there, events, peer, take_there))
+	else if (!line_receive(&peer->there, events, peer, take_there))
 		lose_line(peer);
 }
 
@@ -157,11 +157,11 @@ static bool take_here(void *what, const struct frame *head, const unsigned char 
 	}
 }
 
-static void hear_here(void *what, short events)
+static void on_incoming(void *what, short events)
 {
 	struct peer *peer = what;
 
-	if (!line_hear(&peer->here, events, peer, take_here))
+	if (!line_receive(&peer->here, events, peer, take_here))
 		line_drop(&peer->here);
 }
 
@@ -307,7 +307,7 @@ static void await_there(struct peer *peer)
 		begin_line(peer);
 	if (peer->there.fd >= 0)
 		await(peer->there.fd, peer->connecting ? POLLOUT : peer->is_late ? POLLIN : events_of(&peer->there),
-		      hear_there, peer);
+		      on_outgoing, peer);
 	else if (peer->wanted)
 		await_time(AGAIN_MS);
 	if (peer->is_late)
@@ -330,6 +330,6 @@ void await_peers(void)
 	for (struct peer *peer = peers; peer; peer = peer->next) {
 		await_there(peer);
 		if (peer->here.fd >= 0)
-			await(peer->here.fd, events_of(&peer->here), hear_here, peer);
+			await(peer->here.fd, events_of(&peer->here), on_incoming, peer);
 	}
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Declarations common to the porter's files, and the headers that nearly all need: each file
- * includes this header first. porter.c describes the porter.
+ * includes this header first. main.c describes the porter.
  */
 #ifndef SSI_PORTER_H
 #define SSI_PORTER_H
@@ -30,15 +30,19 @@
 #define SO_PASSRIGHTS 83	/* of Linux 6.16 */
 #endif
 
-/* -- the loop and ssid: porter.c --------------------------------------------------------------- */
+/* -- main.c ------------------------------------------------------------------------------------ */
 
-extern int porter_root;			/* the folder where the root is mounted */
+extern int porter_root;			/* the directory where the root is mounted */
 extern const char *porter_userland;	/* the file of the userland's mount namespace */
 
+/* -- the loop and ssid: loop.c ----------------------------------------------------------------- */
+
+bool listen_for_daemon(const char *path);
+_Noreturn void run_loop(void);
 /* Calls `happen` if something happens to a descriptor in this turn of the loop. */
 void await(int fd, short events, void (*happen)(void *what, short events), void *what);
 /* Lets the loop turn again after so many milliseconds at the latest. */
-void await_time(int within_ms);
+void await_time(int timeout_ms);
 int64_t now_ms(void);
 /* Frees memory after this turn: until then callbacks may read the memory, and a loop over a list
  * may follow its `next`. */
@@ -72,9 +76,9 @@ int close_first(int fd);
 /* Whether ssid has sent frames that the porter has not read yet. */
 bool daemon_has_more(void);
 
-void tell_daemon(const struct frame *head, const void *data);
+void notify_daemon(const struct frame *head, const void *data);
 /* Attaches `fd`, unless -1, to the frame, and closes `fd`. */
-void tell_daemon_with(const struct frame *head, const void *data, int fd);
+void notify_daemon_with(const struct frame *head, const void *data, int fd);
 
 /* Runs the loop as a holder; the porter's frames arrive on `line`. */
 _Noreturn void be_holder(int line);
@@ -85,7 +89,7 @@ void attach_files(struct msghdr *message, struct cmsghdr *control, const void *f
 bool send_packet(int to, const struct frame *head, const void *data, size_t length, int fd);
 /* Receives a packet, and its descriptor or -1 in `fd`. Returns the size: -1 if no packet is
  * pending, 0 at the end. */
-ssize_t hear_packet(int from, void *packet, size_t size, int *fd);
+ssize_t receive_packet(int from, void *packet, size_t size, int *fd);
 
 /* -- small files: ramfiles.c -------------------------------------------------------------------------- */
 
@@ -122,7 +126,7 @@ void answer_peer(uint32_t owner, const struct frame *head, const void *data);
 bool has_channel(void);
 void take_channel(int fd);
 void await_channel(void);
-void lead(const struct frame *head);
+void set_route(const struct frame *head);
 /* Marks all leads as not yet announced by the new ssid. */
 void forget_told(void);
 /* Forwards a frame of ssid to another node. */
@@ -151,7 +155,7 @@ struct end {
 	pid_t ghost;		/* of a ghost's descriptor */
 	void *more;		/* data specific to the kind */
 	size_t told;		/* ssid receives so many bytes of `more` */
-	bool stirs;		/* the kind's `run` is due */
+	bool pending;		/* the kind's `run` is due */
 };
 
 enum call_state {
@@ -209,7 +213,7 @@ struct kind {
 	void (*take)(struct call *call, int64_t result, int fd);
 	/* Frees the resources behind an end's `more`. */
 	void (*forget)(struct end *end);
-	/* For ends that work without calls: advances an end that stirs; may close the end. */
+	/* For ends that work without calls: advances a pending end; may close the end. */
 	void (*run)(struct end *end);
 	/* Registers an end's descriptors with await_end(). */
 	void (*await)(struct end *end);
@@ -248,7 +252,7 @@ void cancel_call(const struct frame *head);
 void forget_call(const struct frame *head);
 void end_removal(const struct frame *head);
 void drop_owner(uint32_t owner);
-void tell_ends(void);
+void report_ends(void);
 
 void wait_for(struct call *call, int fd, short events);
 void answer(struct call *call, int64_t result, const void *data, size_t length);
@@ -265,7 +269,7 @@ struct end *next_end(const struct end *before, uint8_t kind);
 /* Adds a copy of `like`; assigns a new number if `like.number` is 0. */
 struct end *add_end(struct end like);
 /* Reports an end that concerns ssid to ssid, with `fd` attached unless -1. */
-void tell_end(enum frame_type type, const struct end *end, int fd);
+void report_end(enum frame_type type, const struct end *end, int fd);
 /* Makes the end stir on an event of `fd`; ignores an `fd` of -1. */
 void await_end(struct end *end, int fd, short events);
 void close_end(struct end *end);
@@ -328,10 +332,10 @@ void become_root(const struct given *given);
 
 /* Opens a file by its handle, given any file of the same mount. */
 int open_name(int mount, const struct file_name *name, int flags);
-/* In a child: opens folders of the userland; false and errno if a folder is missing. */
-bool open_folders(const char *const *paths, int *fds, size_t count);
+/* In a child: opens directories of the userland; false and errno if a directory is missing. */
+bool open_directories(const char *const *paths, int *fds, size_t count);
 
-/* -- objects that outlive their nodes: kept.c ----------------------------------------------------- */
+/* -- objects that outlive their nodes: snapshots.c ----------------------------------------------------- */
 
 enum { MOST_KEPT = 96 * 1024 };
 
@@ -345,8 +349,8 @@ void save_name(const char *name);
 bool save(const void *data, size_t length);
 /* Returns the next `length` bytes, and copies them to `to` unless NULL; NULL if fewer remain. */
 const void *take_saved(struct reader *from, void *to, size_t length);
-/* Gives all later snapshots a version above `version`. */
-void see_version(uint64_t version);
+/* Gives this porter's snapshots versions above `least`, and above those of the earlier porters. */
+void begin_versions(uint64_t least);
 
 /* Records that another node has a snapshot of an object of this node. */
 void note_copied(uint8_t kind, uint64_t object);
@@ -360,10 +364,10 @@ bool have_flag(const unsigned char *operations, size_t length, int flag, bool al
 
 /* -- connections by named Unix sockets: unix.c ---------------------------------------------------- */
 
-void tell_links(void);
+void report_links(void);
 /* Drops the connections that the previous ssid left half made: a new ssid does not know them. */
 void forget_begun(void);
-void look_after_links(void);
+void check_links(void);
 void await_opener(void);
 /* Returns the descriptor that the porter announced to a node under this number, or -1. */
 int take_told(uint32_t owner, uint64_t number);

@@ -134,7 +134,7 @@ static void tidy_all(void)
 		const struct frame gone = { .type = FRAME_REMOVED, .kind = KIND_QUEUE, .end = queue->id };
 
 		if (tidy(queue))
-			tell_daemon(&gone, NULL);
+			notify_daemon(&gone, NULL);
 	}
 }
 
@@ -296,7 +296,7 @@ static void be_notified(int fd)
 }
 
 /* Returns whether the notification has arrived; -EAGAIN: still pending. */
-static int64_t hear_notified(struct opened *opened)
+static int64_t receive_notified(struct opened *opened)
 {
 	struct frame said;
 	ssize_t got;
@@ -317,7 +317,7 @@ static int64_t begin_notes(int fd, struct opened *opened)
 	struct frame said = { 0 };
 
 	/* The end's process has already registered through another descriptor of the queue. */
-	if (hear_notified(opened) == -EAGAIN)
+	if (receive_notified(opened) == -EAGAIN)
 		return -EBUSY;
 	opened->notified = begin_child(be_notified, fd, &opened->line);
 	if (opened->notified < 0)
@@ -340,7 +340,7 @@ static void set_notes(struct call *call)
 		answer(call, begin_notes(call->end->fd, opened), NULL, 0);
 		return;
 	}
-	if (hear_notified(opened) == -EAGAIN) {
+	if (receive_notified(opened) == -EAGAIN) {
 		/* mq_notify() would fail with EBUSY until the child is gone. */
 		(void)kill(opened->notified, SIGKILL);
 		(void)!recv(opened->line, &said, sizeof(said), MSG_PEEK);
@@ -351,7 +351,7 @@ static void set_notes(struct call *call)
 static void await_note(struct call *call)
 {
 	struct opened *opened = call->end->more;
-	const int64_t result = hear_notified(opened);
+	const int64_t result = receive_notified(opened);
 
 	if (result == -EAGAIN)
 		wait_for(call, opened->line, POLLIN);
@@ -427,12 +427,13 @@ static void look_at(struct call *call)
 
 static bool make_messages(int fd, uint32_t count, struct reader *from)
 {
+	const struct timespec at_once = { 0 };	/* a full queue must not block the porter */
 	struct message one;
 
 	for (uint32_t i = 0; i < count; i++) {
 		const void *data = take_saved(from, &one, sizeof(one)) ? take_saved(from, NULL, one.length) : NULL;
 
-		if (!data || syscall(SYS_mq_timedsend, fd, data, one.length, one.priority, NULL))
+		if (!data || syscall(SYS_mq_timedsend, fd, data, one.length, one.priority, &at_once))
 			return false;
 	}
 	return true;

@@ -8,8 +8,9 @@
  * ahead: then the far end is the original socket, an end of this node. The porter makes a pair as
  * the user that made the original pair.
  */
+#include "calls.h"
 #include "requests.h"
-#include "../messages.h"
+#include "../lib/messages.h"
 
 #include <limits.h>
 #include <sys/stat.h>
@@ -42,7 +43,7 @@ enum relay_flags {
 
 /*
  * A state file: this structure, the bytes on their way to the socket, and the bytes on their way
- * from the socket. Messages are as in ../messages.h. ssi.node.relay.saved is the same in Python.
+ * from the socket. Messages are as in ../lib/messages.h. ssi.node.objects.relay.saved is the same in Python.
  */
 struct saved_relay {
 	uint32_t flags;
@@ -65,12 +66,12 @@ struct relay {
 	struct saved_relay saved;	/* without the byte counts */
 	uint32_t serial;
 	int near, far;		/* far: the descriptor that keeps a foreign far end open */
-	struct end *here;	/* the far end, if on this node */
+	uint64_t here;		/* the number of the far end, if on this node; a call may close that end */
 	struct buffer in, out;	/* bytes, or messages */
 	size_t given;		/* bytes of a message that the far end does not have as a whole yet */
 	bool in_shut, out_told, read_shut;
 	struct request *reading, *writing, *telling, *watching;	/* pending at the far end */
-	struct call *freezing;
+	struct frame freezing;	/* the call FREEZE, which may be cancelled meanwhile */
 	char path[PATH_MAX];	/* of the state file */
 };
 
@@ -115,7 +116,7 @@ static bool is_cut(const struct relay *relay, const struct buffer *buffer)
 
 static void want(struct relay *relay, struct request **place, uint8_t operation, int64_t value, size_t size)
 {
-	const struct leading *way = relay->here ? NULL : find_way(relay->told.handle);
+	const struct route *route = relay->here ? NULL : find_route(relay->told.handle);
 	const uint64_t serial = ++relay->serial & ((1 << NUMBER_SHIFT) - 1);
 	struct request *request = new_request(size);
 
@@ -125,9 +126,9 @@ static void want(struct relay *relay, struct request **place, uint8_t operation,
 	request->whose = relay;
 	request->head = (struct frame){
 		.type = FRAME_CALL, .kind = KIND_FILE, .operation = operation, .value = (uint32_t)value,
-		.flags = is_stream(relay) ? 0 : FLAG_MESSAGES, .owner = relay->here ? own_owner : way ? way->owner : 0,
+		.flags = is_stream(relay) ? 0 : FLAG_MESSAGES, .owner = relay->here ? own_owner : route ? route->owner : 0,
 		.id = OURS | (relay->end->number & RELAY_MASK) << NUMBER_SHIFT | serial,
-		.end = relay->here ? relay->here->number : way ? end_of(way, relay->told.handle) : 0,
+		.end = relay->here ? relay->here : route ? end_of(route, relay->told.handle) : 0,
 		.length = (uint32_t)size,
 	};
 	*place = request;
@@ -182,6 +183,14 @@ static void let_go(int fd)
 	close(fd);
 }
 
+static void answer_freeze(const struct relay *relay, int64_t result)
+{
+	struct call *call = relay->told.state == FREEZES ? find_call(&relay->freezing) : NULL;
+
+	if (call && call->state == CALL_WAITS)
+		answer(call, result, NULL, 0);
+}
+
 static void forget(struct end *end)
 {
 	struct relay *relay = end->more;
@@ -190,11 +199,10 @@ static void forget(struct end *end)
 	give_up(&relay->writing);
 	give_up(&relay->telling);
 	give_up(&relay->watching);
-	if (relay->freezing)
-		answer(relay->freezing, -ESRCH, NULL, 0);
+	answer_freeze(relay, -ESRCH);
 	close(relay->near);
 	if (relay->here)
-		close_end(relay->here);
+		close_ends(KIND_FILE, relay->here, relay->here);
 	else
 		let_go(relay->far);
 	clear(&relay->in);
@@ -264,7 +272,7 @@ static void see_far(struct relay *relay, short seen)
 /* Whether the process closed its datagram socket; the close shows before all data is read. */
 static bool is_gone(const struct relay *relay)
 {
-	return is_datagram(relay) && look_at_messages(relay->near) & MESSAGES_OVER;
+	return is_datagram(relay) && poll_messages(relay->near) & MESSAGES_OVER;
 }
 
 static void fill_in(struct relay *relay)
@@ -280,7 +288,7 @@ static bool is_deaf(const struct relay *relay)
 	if (relay->in_shut)
 		return false;
 	if (!is_stream(relay))
-		return look_at_messages(relay->near) & (MESSAGES_OVER | MESSAGES_REFUSED);
+		return poll_messages(relay->near) & (MESSAGES_OVER | MESSAGES_REFUSED);
 	/* The socket is closed, or shut for both reading and writing. */
 	return poll_now(relay->near, 0) & POLLHUP;
 }
@@ -290,7 +298,7 @@ static bool is_deaf(const struct relay *relay)
 static bool is_at_end(const struct relay *relay)
 {
 	return has(relay, FAR_ENDED) && !length_of(&relay->in) &&
-		(relay->saved.type != SOCK_SEQPACKET || look_at_messages(relay->near) & MESSAGES_TAKEN);
+		(relay->saved.type != SOCK_SEQPACKET || poll_messages(relay->near) & MESSAGES_TAKEN);
 }
 
 static void pour_in(struct relay *relay)
@@ -372,7 +380,7 @@ static bool is_over(const struct relay *relay)
 		has(relay, OUT_SHUT | OUT_BROKEN);
 }
 
-static bool tell_far(struct relay *relay, int half)
+static bool notify_far(struct relay *relay, int half)
 {
 	if (relay->telling)
 		return false;
@@ -394,10 +402,10 @@ static void pass_on_ends(struct relay *relay)
 	/* Data sent to a closed socket is lost; the sender learns so when the relay closes. */
 	if (has(relay, IN_BROKEN) && !has(relay, FAR_ENDED) && !relay->read_shut &&
 	    !is_gone(relay))
-		relay->read_shut = tell_far(relay, SHUT_RD);
+		relay->read_shut = notify_far(relay, SHUT_RD);
 	if (has(relay, NEAR_ENDED) && !is_datagram(relay) &&
 	    !has(relay, OUT_SHUT | OUT_BROKEN) && !length_of(&relay->out) &&
-	    tell_far(relay, SHUT_WR))
+	    notify_far(relay, SHUT_WR))
 		relay->saved.flags |= OUT_SHUT;
 }
 
@@ -418,8 +426,6 @@ static bool write_state(const struct relay *relay)
 /* Freezes the relay once no request is pending: no more can be written to the socket. */
 static void try_freeze(struct relay *relay)
 {
-	struct call *call = relay->freezing;
-
 	if (relay->reading || relay->writing || relay->telling || relay->watching)
 		return;
 	/* The ghost has the rest of the message. */
@@ -429,9 +435,8 @@ static void try_freeze(struct relay *relay)
 	}
 	relay->given = 0;
 	fill_out(relay, MOST_SAVED);
+	answer_freeze(relay, write_state(relay) ? 0 : -EIO);
 	relay->told.state = FROZEN;
-	relay->freezing = NULL;
-	answer(call, write_state(relay) ? 0 : -EIO, NULL, 0);
 }
 
 /* Carries as much data as possible without waiting; may close the relay. */
@@ -457,7 +462,7 @@ static void run(struct end *end)
 
 static bool read_bytes(FILE *file, struct buffer *buffer, size_t size)
 {
-	unsigned char *place = size ? make_room(buffer, size) : NULL;
+	unsigned char *place = size ? reserve_space(buffer, size) : NULL;
 
 	if (!size)
 		return true;
@@ -487,17 +492,17 @@ static bool load(const struct call *call, struct saved_relay *head, struct buffe
 	return whole && !is_cut(&like, in) && !is_cut(&like, out);
 }
 
-/* The state file is in the folder of a move, and the folder's name identifies the move. */
+/* The state file is in the directory of a move, and the directory's name identifies the move. */
 static void take_path(struct relay *relay, const struct call *call)
 {
-	char folder[PATH_MAX], *last;
+	char directory[PATH_MAX], *last;
 
 	(void)snprintf(relay->path, sizeof(relay->path), "%.*s", (int)call->length, (const char *)call->data);
-	(void)strcpy(folder, relay->path);
-	last = strrchr(folder, '/');
+	(void)strcpy(directory, relay->path);
+	last = strrchr(directory, '/');
 	if (last)
 		*last = 0;
-	(void)snprintf(relay->told.move, sizeof(relay->told.move), "%s", basename(folder));
+	(void)snprintf(relay->told.move, sizeof(relay->told.move), "%s", basename(directory));
 }
 
 /* SO_PEERCRED of both ends reports the user that makes the pair. */
@@ -559,14 +564,14 @@ static void add(struct call *call)
 	relay->near = pair[1];
 	relay->far = fcntl(given_fd, F_DUPFD_CLOEXEC, 0);
 	if (!relay->told.handle)
-		relay->here = add_end((struct end){ .kind = KIND_FILE, .fd = relay->far });
+		relay->here = add_end((struct end){ .kind = KIND_FILE, .fd = relay->far })->number;
 	take_path(relay, call);
 	relay->end = add_end((struct end){ .kind = KIND_RELAY, .fd = -1, .more = relay });
 	/* Before any shutdown: the process may still read the data already in its socket. */
 	pour_in(relay);
 	take_flags(relay, state.flags);
 	relay->end->told = sizeof(relay->told);
-	tell_end(FRAME_HELD, relay->end, pair[0]);
+	report_end(FRAME_HELD, relay->end, pair[0]);
 	answer(call, (int64_t)relay->end->number, NULL, 0);
 }
 
@@ -595,8 +600,8 @@ static void freeze(struct call *call, struct relay *relay)
 		return;
 	}
 	relay->told.state = FREEZES;
-	relay->freezing = call;
-	relay->end->stirs = true;
+	relay->freezing = call->head;
+	relay->end->pending = true;
 	take_path(relay, call);
 	if (relay->reading)
 		cancel_request(relay->reading);
@@ -630,20 +635,18 @@ static void give_back(struct call *call, struct relay *relay)
 		relay->in = in;
 		in = before;
 		take_flags(relay, state.flags & NEAR_ENDED);
-		relay->end->stirs = true;
+		relay->end->pending = true;
 	}
 	clear(&in);
 	clear(&out);
 	answer(call, whole ? 0 : -EIO, NULL, 0);
 }
 
-static void go_on(struct relay *relay)
+static void resume(struct relay *relay)
 {
-	if (relay->freezing)
-		answer(relay->freezing, -ECANCELED, NULL, 0);
-	relay->freezing = NULL;
+	answer_freeze(relay, -ECANCELED);
 	relay->told.state = RUNS;
-	relay->end->stirs = true;
+	relay->end->pending = true;
 	memset(relay->told.move, 0, sizeof(relay->told.move));
 }
 
@@ -669,9 +672,9 @@ static void attempt(struct call *call)
 	case OPERATION_GIVE_BACK:
 		give_back(call, relay);
 		return;
-	case OPERATION_GO_ON:
+	case OPERATION_CONTINUE:
 		if (relay->told.state != RUNS)
-			go_on(relay);
+			resume(relay);
 		break;
 	case OPERATION_CLOSE:
 		close_end(end);
@@ -689,7 +692,7 @@ static bool is_interrupted(int64_t result)
 	return result == -EINTR || result == -EAGAIN;
 }
 
-static void hear_written(struct relay *relay, int64_t result, size_t asked)
+static void on_written(struct relay *relay, int64_t result, size_t asked)
 {
 	if (result >= 0)
 		take_given(relay, (size_t)result);
@@ -700,7 +703,7 @@ static void hear_written(struct relay *relay, int64_t result, size_t asked)
 		relay->given = 0;
 }
 
-static void hear_read(struct relay *relay, int64_t result, const void *data, size_t length)
+static void on_read(struct relay *relay, int64_t result, const void *data, size_t length)
 {
 	if (result == 0)
 		relay->saved.flags |= FAR_ENDED;
@@ -717,13 +720,13 @@ void answer_relay(const struct request *request, int64_t result, const void *dat
 
 	if (!relay)
 		return;
-	relay->end->stirs = true;
+	relay->end->pending = true;
 	if (request == relay->reading) {
 		relay->reading = NULL;
-		hear_read(relay, result, data, length);
+		on_read(relay, result, data, length);
 	} else if (request == relay->writing) {
 		relay->writing = NULL;
-		hear_written(relay, result, request->length);
+		on_written(relay, result, request->length);
 	} else if (request == relay->watching) {
 		relay->watching = NULL;
 		if (!is_interrupted(result))

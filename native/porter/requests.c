@@ -5,13 +5,13 @@
  */
 #include "requests.h"
 
-enum { LEADS = 1024 };
+enum { BUCKETS = 1024 };
 
 struct request *requests;
 
 bool knows_ipc;
 
-static struct leading *leads[LEADS];
+static struct route *routes[BUCKETS];
 
 uint8_t kind_of(uint64_t handle)
 {
@@ -47,7 +47,7 @@ void end_request(struct request *request)
 	retire(request);
 }
 
-static void tell_outcome(const struct request *request, int64_t result, const void *data, size_t length)
+static void send_outcome(const struct request *request, int64_t result, const void *data, size_t length)
 {
 	struct frame head = request->head;
 
@@ -55,7 +55,7 @@ static void tell_outcome(const struct request *request, int64_t result, const vo
 	head.flags = FLAG_THERE;
 	head.length = (uint32_t)length;
 	head.result = result;
-	tell_daemon(&head, data);
+	notify_daemon(&head, data);
 }
 
 static void finish(struct request *request, int64_t result, const void *data, size_t length)
@@ -65,7 +65,7 @@ static void finish(struct request *request, int64_t result, const void *data, si
 	else if (request->state == REQUEST_RELAY)
 		answer_relay(request, result, data, length);
 	else if (request->state == REQUEST_OURS)
-		tell_outcome(request, result, data, length);
+		send_outcome(request, result, data, length);
 	else
 		answer_kernel(request, result, data, length);
 	end_request(request);
@@ -107,12 +107,12 @@ void cancel_request(struct request *request)
 
 /* -- where handles lead --------------------------------------------------------------------------- */
 
-static struct leading **find_lead(uint64_t handle)
+static struct route **find_slot(uint64_t handle)
 {
-	struct leading **place;
+	struct route **place;
 
 	handle -= sub_of(handle);
-	place = leads + (handle ^ handle >> FRAME_SUB_BITS) % LEADS;
+	place = routes + (handle ^ handle >> FRAME_SUB_BITS) % BUCKETS;
 
 	while (*place && (*place)->handle != handle)
 		place = &(*place)->next;
@@ -120,16 +120,16 @@ static struct leading **find_lead(uint64_t handle)
 }
 
 /* A System V IPC object is at the home of its range, unless the object has moved alone. */
-const struct leading *find_way(uint64_t handle)
+const struct route *find_route(uint64_t handle)
 {
-	const struct leading *leading = *find_lead(handle);
+	const struct route *route = *find_slot(handle);
 
-	return leading || kind_of(handle) != KIND_IPC ? leading : *find_lead(FRAME_IPC_RANGE(handle));
+	return route || kind_of(handle) != KIND_IPC ? route : *find_slot(FRAME_IPC_RANGE(handle));
 }
 
-uint64_t end_of(const struct leading *leading, uint64_t handle)
+uint64_t end_of(const struct route *route, uint64_t handle)
 {
-	return kind_of(handle) == KIND_IPC ? handle & ~(UINT64_MAX << KIND_SHIFT) : leading->end | sub_of(handle);
+	return kind_of(handle) == KIND_IPC ? handle & ~(UINT64_MAX << KIND_SHIFT) : route->end | sub_of(handle);
 }
 
 /* Redirects a request; a write skips the bytes that the previous home has written. */
@@ -146,18 +146,18 @@ static void move_request(struct request *request, uint32_t owner, uint64_t end)
 }
 
 /* Sends pending requests to the heir of their object, or fails them if the object is lost. */
-static void follow_leads(void)
+static void follow_routes(void)
 {
 	for (struct request *request = requests; request; request = request->next) {
-		const struct leading *way = find_way(request->handle);
-		const uint64_t end = way ? end_of(way, request->handle) : 0;
+		const struct route *route = find_route(request->handle);
+		const uint64_t end = route ? end_of(route, request->handle) : 0;
 
 		if (request->state == REQUEST_DECIDED || request->state == REQUEST_OURS)
 			continue;
-		if (!way && !request->head.owner && (request->head.kind != KIND_IPC || knows_ipc)) {
+		if (!route && !request->head.owner && (request->head.kind != KIND_IPC || knows_ipc)) {
 			finish(request, request->head.kind == KIND_IPC ? -EIDRM : -EIO, NULL, 0);
-		} else if (way && way->owner && (request->head.owner != way->owner || request->head.end != end)) {
-			move_request(request, way->owner, end);
+		} else if (route && route->owner && (request->head.owner != route->owner || request->head.end != end)) {
+			move_request(request, route->owner, end);
 			send_request(request);
 		}
 	}
@@ -165,41 +165,41 @@ static void follow_leads(void)
 
 void forget_told(void)
 {
-	for (size_t i = 0; i < LEADS; i++)
-		for (struct leading *leading = leads[i]; leading; leading = leading->next)
-			leading->is_told = false;
+	for (size_t i = 0; i < BUCKETS; i++)
+		for (struct route *route = routes[i]; route; route = route->next)
+			route->is_told = false;
 }
 
 static void forget_untold(uint8_t kind)
 {
-	for (size_t i = 0; i < LEADS; i++)
-		for (struct leading *leading = leads[i]; leading; leading = leading->next)
-			if (kind_of(leading->handle) == kind && !leading->is_told) {
-				take_out(leads[i], leading);
-				retire(leading);
+	for (size_t i = 0; i < BUCKETS; i++)
+		for (struct route *route = routes[i]; route; route = route->next)
+			if (kind_of(route->handle) == kind && !route->is_told) {
+				take_out(routes[i], route);
+				retire(route);
 			}
 	knows_ipc |= kind == KIND_IPC;
 }
 
-void lead(const struct frame *head)
+void set_route(const struct frame *head)
 {
-	struct leading **place = find_lead(head->id), *leading = *place;
+	struct route **place = find_slot(head->id), *route = *place;
 
-	if (head->flags & LEAD_ALL) {
+	if (head->flags & ROUTE_ALL) {
 		forget_untold(kind_of(head->id));
-	} else if (!head->owner && leading) {
-		*place = leading->next;
-		free(leading);
+	} else if (!head->owner && route) {
+		*place = route->next;
+		free(route);
 	} else if (head->owner) {
-		const struct leading new = {
-			.next = leading ? leading->next : NULL, .handle = head->id, .end = head->end,
+		const struct route new = {
+			.next = route ? route->next : NULL, .handle = head->id, .end = head->end,
 			.owner = is_peer(head->owner) ? head->owner : 0, .flags = head->flags, .is_told = true,
 		};
 
-		retire(leading);
+		retire(route);
 		*place = copy_of(&new, sizeof(new));
 	}
-	follow_leads();
+	follow_routes();
 }
 
 void renew_requests(uint32_t owner)
@@ -211,16 +211,16 @@ void renew_requests(uint32_t owner)
 
 void lose_requests(uint32_t owner)
 {
-	for (size_t i = 0; i < LEADS; i++)
-		for (struct leading *leading = leads[i]; leading; leading = leading->next)
-			if (leading->owner == owner)
-				leading->owner = 0;
+	for (size_t i = 0; i < BUCKETS; i++)
+		for (struct route *route = routes[i]; route; route = route->next)
+			if (route->owner == owner)
+				route->owner = 0;
 	for (struct request *request = requests; request; request = request->next) {
-		const struct leading *way = find_way(request->handle);
+		const struct route *route = find_route(request->handle);
 
 		if (request->state == REQUEST_DECIDED || request->head.owner != owner)
 			continue;
-		if (!way || !(way->flags & LEAD_MOVES))
+		if (!route || !(route->flags & ROUTE_MOVES))
 			finish(request, -EIO, NULL, 0);
 		else if (request->cancelled)
 			finish(request, -EINTR, NULL, 0);
@@ -279,7 +279,8 @@ void take_answer(uint32_t owner, const struct frame *head, const void *data)
 	if (!request || head->kept > head->length)
 		return;
 	if (head->type == FRAME_PART) {
-		request->written = (size_t)head->result;
+		if ((uint64_t)head->result <= request->head.length)
+			request->written = (size_t)head->result;
 		return;
 	}
 	if (is_done_with(&request->head)) {

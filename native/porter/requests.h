@@ -11,12 +11,12 @@
 enum { KIND_SHIFT = 56 };
 
 /* Where a handle leads. */
-struct leading {
-	struct leading *next;
+struct route {
+	struct route *next;
 	uint64_t handle, end;
 	uint32_t owner;		/* 0: the object awaits an heir, or is lost */
 	uint8_t flags;
-	bool is_told;		/* the current ssid has announced this lead */
+	bool is_told;		/* the current ssid has announced this route */
 };
 
 enum request_state {
@@ -49,9 +49,9 @@ extern struct request *requests;
 extern bool knows_ipc;
 
 uint8_t kind_of(uint64_t handle);
-const struct leading *find_way(uint64_t handle);
+const struct route *find_route(uint64_t handle);
 /* Returns an object's number on the node to which its handle leads. */
-uint64_t end_of(const struct leading *leading, uint64_t handle);
+uint64_t end_of(const struct route *route, uint64_t handle);
 
 struct request *new_request(size_t length);
 void begin_request(struct request *request, enum request_state state);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Files of the root by their handles, and folders as the userland has them.
+ * Files of the root by their handles, and directories as the userland has them.
  */
 #include "porter.h"
 
@@ -19,7 +19,7 @@ int open_name(int mount, const struct file_name *name, int flags)
 	return open_by_handle_at(mount, &handle.head, flags | O_CLOEXEC);
 }
 
-bool open_folders(const char *const *paths, int *fds, size_t count)
+bool open_directories(const char *const *paths, int *fds, size_t count)
 {
 	const int own = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
 	const int space = open(porter_userland, O_RDONLY | O_CLOEXEC);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * System calls that the kernel holds until a verdict arrives (../filter.h).
+ * System calls that the kernel holds until a verdict arrives (../launcher/filter.h).
  *
  * The porter forwards operations on foreign System V IPC objects to their homes; ssid judges the
  * other calls. The launcher keeps the listener open. The kernel reports a call only once, so the
@@ -17,7 +17,7 @@
 #include <sys/syscall.h>
 
 #define HELD "/run/ssi/calls"
-#define UNDOERS "/run/ssi/undo"		/* ssi.node.ipc.undoers reads there */
+#define UNDOERS "/run/ssi/undo"		/* ssi.node.objects.ipc.undoers reads there */
 #define IS_SIGNALLED 0x40082105		/* image/kernel/patches/seccomp-tell-signals.patch */
 
 enum {
@@ -33,7 +33,7 @@ enum {
 };
 
 /* A call's input for the object's home, and the address for the answer. */
-struct wish {
+struct parsed {
 	struct frame head;
 	uint64_t from, to;	/* addresses in the caller's memory */
 	size_t length;
@@ -176,7 +176,7 @@ static void note_undoer(uint32_t pid)
 
 	(void)snprintf(path, sizeof(path), UNDOERS "/%u", pid);
 	if (mark_file(path))
-		tell_daemon(&told, NULL);
+		notify_daemon(&told, NULL);
 }
 
 /* -- arguments --------------------------------------------------------------------------------- */
@@ -203,7 +203,7 @@ static int64_t limit(const struct seccomp_notif *call, int64_t most)
 	return left;
 }
 
-static int64_t wish_semop(const struct seccomp_notif *call, struct wish *wish)
+static int64_t parse_semop(const struct seccomp_notif *call, struct parsed *parsed)
 {
 	const __u64 *arguments = call->data.args;
 	const uint32_t count = (uint32_t)arguments[2];
@@ -215,60 +215,60 @@ static int64_t wish_semop(const struct seccomp_notif *call, struct wish *wish)
 		return -EINVAL;
 	if (count > MOST_OPERATIONS)
 		return -E2BIG;
-	wish->head.operation = OPERATION_SEMOP;
-	wish->head.offset = -1;
-	wish->from = arguments[1];
-	wish->length = count * sizeof(struct sembuf);
+	parsed->head.operation = OPERATION_SEMOP;
+	parsed->head.offset = -1;
+	parsed->from = arguments[1];
+	parsed->length = count * sizeof(struct sembuf);
 	if (call->data.nr == SYS_semop || !arguments[3])
 		return 0;
 	if (copy(call, arguments[3], &most, NULL, sizeof(most)) < sizeof(most))
 		return -EFAULT;
 	if (most.seconds < 0 || most.rest < 0 || most.rest >= 1000000000)
 		return -EINVAL;
-	wish->head.offset = most.seconds < INT32_MAX ? most.seconds * 1000000000 + most.rest : INT64_MAX >> 1;
-	wish->head.offset = limit(call, wish->head.offset);
+	parsed->head.offset = most.seconds < INT32_MAX ? most.seconds * 1000000000 + most.rest : INT64_MAX >> 1;
+	parsed->head.offset = limit(call, parsed->head.offset);
 	return 0;
 }
 
-static int64_t wish_msgsnd(const struct seccomp_notif *call, struct wish *wish)
+static int64_t parse_msgsnd(const struct seccomp_notif *call, struct parsed *parsed)
 {
 	const __u64 *arguments = call->data.args;
 
 	if (arguments[2] > MOST_TEXT)
 		return -EINVAL;
-	wish->head.operation = OPERATION_MSGSND;
-	wish->head.value = (uint32_t)arguments[3];
-	wish->from = arguments[1];
-	wish->length = sizeof(long) + arguments[2];
+	parsed->head.operation = OPERATION_MSGSND;
+	parsed->head.value = (uint32_t)arguments[3];
+	parsed->from = arguments[1];
+	parsed->length = sizeof(long) + arguments[2];
 	return 0;
 }
 
-static int64_t wish_msgrcv(const struct seccomp_notif *call, struct wish *wish)
+static int64_t parse_msgrcv(const struct seccomp_notif *call, struct parsed *parsed)
 {
 	const __u64 *arguments = call->data.args;
 
 	if ((int64_t)arguments[2] < 0)
 		return -EINVAL;
-	wish->head.operation = OPERATION_MSGRCV;
-	wish->head.size = arguments[2] < MOST_TEXT ? (uint32_t)arguments[2] : MOST_TEXT;
-	wish->head.offset = (int64_t)arguments[3];
-	wish->head.value = (uint32_t)arguments[4];
-	wish->to = arguments[1];
+	parsed->head.operation = OPERATION_MSGRCV;
+	parsed->head.size = arguments[2] < MOST_TEXT ? (uint32_t)arguments[2] : MOST_TEXT;
+	parsed->head.offset = (int64_t)arguments[3];
+	parsed->head.value = (uint32_t)arguments[4];
+	parsed->to = arguments[1];
 	return 0;
 }
 
 /* Of semctl() and its like. */
-static int64_t wish_control(const struct seccomp_notif *call, struct wish *wish)
+static int64_t parse_control(const struct seccomp_notif *call, struct parsed *parsed)
 {
 	const bool is_set = call->data.nr == SYS_semctl;
 	const __u64 *arguments = call->data.args;
 	const uint32_t command = (uint32_t)arguments[is_set ? 2 : 1];
 	const uint64_t argument = arguments[is_set ? 3 : 2];
 
-	wish->head.operation = OPERATION_CONTROL;
-	wish->head.value = command;
-	wish->head.size = is_set ? (uint32_t)arguments[1] : 0;
-	wish->from = wish->to = argument;
+	parsed->head.operation = OPERATION_CONTROL;
+	parsed->head.value = command;
+	parsed->head.size = is_set ? (uint32_t)arguments[1] : 0;
+	parsed->from = parsed->to = argument;
 	if (command == IPC_RMID)
 		return 0;
 	/* Several kernels may have the segment. */
@@ -277,19 +277,19 @@ static int64_t wish_control(const struct seccomp_notif *call, struct wish *wish)
 	if (command == IPC_STAT)
 		return 0;
 	if (command == IPC_SET) {
-		wish->length = is_set ? sizeof(struct semid64_ds) : sizeof(struct msqid64_ds);
+		parsed->length = is_set ? sizeof(struct semid64_ds) : sizeof(struct msqid64_ds);
 		return 0;
 	}
 	if (!is_set)
 		return 1;
 	switch (command) {
 	case SETVAL:
-		wish->head.offset = (int32_t)argument;
+		parsed->head.offset = (int32_t)argument;
 		return 0;
 	case SETALL:
 		/* Only the home knows the number of semaphores. */
-		wish->length = MOST_SEMAPHORES * sizeof(uint16_t);
-		wish->is_less_good = true;
+		parsed->length = MOST_SEMAPHORES * sizeof(uint16_t);
+		parsed->is_less_good = true;
 		return 0;
 	case GETVAL:
 	case GETALL:
@@ -305,70 +305,70 @@ static int64_t wish_control(const struct seccomp_notif *call, struct wish *wish)
 static const struct deed {
 	int number;
 	enum frame_ipc kind;	/* of the object */
-	int64_t (*read)(const struct seccomp_notif *call, struct wish *wish);
+	int64_t (*read)(const struct seccomp_notif *call, struct parsed *parsed);
 } deeds[] = {
-	{ SYS_semop, IPC_SEMAPHORES, wish_semop },
-	{ SYS_semtimedop, IPC_SEMAPHORES, wish_semop },
-	{ SYS_semctl, IPC_SEMAPHORES, wish_control },
-	{ SYS_msgsnd, IPC_QUEUE, wish_msgsnd },
-	{ SYS_msgrcv, IPC_QUEUE, wish_msgrcv },
-	{ SYS_msgctl, IPC_QUEUE, wish_control },
-	{ SYS_shmctl, IPC_MEMORY, wish_control },
+	{ SYS_semop, IPC_SEMAPHORES, parse_semop },
+	{ SYS_semtimedop, IPC_SEMAPHORES, parse_semop },
+	{ SYS_semctl, IPC_SEMAPHORES, parse_control },
+	{ SYS_msgsnd, IPC_QUEUE, parse_msgsnd },
+	{ SYS_msgrcv, IPC_QUEUE, parse_msgrcv },
+	{ SYS_msgctl, IPC_QUEUE, parse_control },
+	{ SYS_shmctl, IPC_MEMORY, parse_control },
 };
 
 /* Returns 0, a negative errno, or 1 if ssid is to judge the call. */
-static int64_t read_wish(const struct seccomp_notif *call, struct wish *wish)
+static int64_t read_syscall(const struct seccomp_notif *call, struct parsed *parsed)
 {
 	for (size_t i = 0; i < sizeof(deeds) / sizeof(deeds[0]); i++)
 		if (deeds[i].number == call->data.nr) {
-			wish->head.end = FRAME_IPC(deeds[i].kind, call->data.args[0]);
-			return deeds[i].read(call, wish);
+			parsed->head.end = FRAME_IPC(deeds[i].kind, call->data.args[0]);
+			return deeds[i].read(call, parsed);
 		}
 	return 1;
 }
 
 /* -- calls ---------------------------------------------------------------------------------------- */
 
-static void tell_call(const struct seccomp_notif *call)
+static void report_call(const struct seccomp_notif *call)
 {
 	const struct frame head = { .type = FRAME_SYSCALL, .length = sizeof(*call), .id = call->id };
 
-	tell_daemon(&head, call);
+	notify_daemon(&head, call);
 }
 
 /* Returns 0, or a negative errno. The request's packet is the call, the address for its answer, and the data. */
-static int64_t ask_there(const struct seccomp_notif *call, const struct wish *wish)
+static int64_t ask_there(const struct seccomp_notif *call, const struct parsed *parsed)
 {
-	const uint64_t handle = (uint64_t)KIND_IPC << KIND_SHIFT | wish->head.end;
-	const struct leading *way = find_way(handle);
+	const uint64_t handle = (uint64_t)KIND_IPC << KIND_SHIFT | parsed->head.end;
+	const struct route *route = find_route(handle);
 	struct request *request;
 	unsigned char *data;
 	size_t before, length = 0;
 
-	if ((!way && knows_ipc) || (int32_t)call->data.args[0] < 0)
+	if ((!route && knows_ipc) || (int32_t)call->data.args[0] < 0)
 		return -EINVAL;
-	request = new_request(sizeof(*call) + sizeof(wish->to) + MOST_GIVEN);
+	request = new_request(sizeof(*call) + sizeof(parsed->to) + MOST_GIVEN);
 	memcpy(request->packet, call, sizeof(*call));
-	memcpy(request->packet + sizeof(*call), &wish->to, sizeof(wish->to));
-	request->at = sizeof(*call) + sizeof(wish->to);
+	memcpy(request->packet + sizeof(*call), &parsed->to, sizeof(parsed->to));
+	request->at = sizeof(*call) + sizeof(parsed->to);
 	data = request->packet + request->at;
 	before = put_caller(call, data, MOST_GIVEN - MOST_TEXT - sizeof(long)); /* a message begins with its type */
 	if (before)
-		length = copy(call, wish->from, data + before, NULL, wish->length);
+		length = copy(call, parsed->from, data + before, NULL, parsed->length);
 	/* The IDs are valid if the caller still waits; a copy of some bytes has checked that. */
-	if (!before || (!length && !still_waits(call->id)) || (length < wish->length && !wish->is_less_good)) {
+	if (!before || (!length && !still_waits(call->id)) || (length < parsed->length && !parsed->is_less_good)) {
 		free(request);
 		return -EFAULT;
 	}
-	if (wish->head.operation == OPERATION_SEMOP && have_flag(data + before, length, SEM_UNDO, false))
+	if (parsed->head.operation == OPERATION_SEMOP && have_flag(data + before, length, SEM_UNDO, false))
 		note_undoer(((const struct frame_caller *)(const void *)data)->pid);
 	request->unique = call->id;
 	request->handle = handle;
-	request->head = wish->head;
+	request->head = parsed->head;
 	request->head.type = FRAME_CALL;
 	request->head.kind = KIND_IPC;
 	request->head.id = call->id;
-	request->head.owner = way ? way->owner : 0;
+	request->head.owner = route ? route->owner : 0;
 	request->head.length = (uint32_t)(before + length);
 	begin_request(request, REQUEST_SYSCALL);
 	send_request(request);
@@ -377,11 +377,11 @@ static int64_t ask_there(const struct seccomp_notif *call, const struct wish *wi
 
 static void begin(const struct seccomp_notif *call)
 {
-	struct wish wish = { 0 };
-	int64_t result = read_wish(call, &wish);
+	struct parsed parsed = { 0 };
+	int64_t result = read_syscall(call, &parsed);
 
 	if (result > 0) {
-		tell_call(call);
+		report_call(call);
 		return;
 	}
 	if (is_in_own_space(call)) {
@@ -389,7 +389,7 @@ static void begin(const struct seccomp_notif *call)
 		return;
 	}
 	if (!result)
-		result = ask_there(call, &wish);
+		result = ask_there(call, &parsed);
 	if (result < 0)
 		respond(call->id, result, 0);
 }
@@ -417,7 +417,7 @@ void repeat_syscalls(void)
 		if (!one->id || is_asked(one->id))
 			continue;
 		if (still_waits(one->id))
-			tell_call(one);
+			report_call(one);
 		else
 			forget_held(one);
 	}
@@ -425,7 +425,7 @@ void repeat_syscalls(void)
 
 /* -- the listener --------------------------------------------------------------------------------- */
 
-static void hear_call(void *what, short events)
+static void on_syscall(void *what, short events)
 {
 	struct seccomp_notif *free_one = find_held(0);
 
@@ -443,7 +443,7 @@ static void hear_call(void *what, short events)
 }
 
 /* Cancels the requests whose callers have received a signal. */
-static void hear_signal(void *what, short events)
+static void on_signal(void *what, short events)
 {
 	struct epoll_event event;
 
@@ -491,9 +491,9 @@ void await_syscalls(void)
 {
 	if (listener < 0)
 		return;
-	await(signals, POLLIN, hear_signal, NULL);
+	await(signals, POLLIN, on_signal, NULL);
 	if (find_held(0))
-		await(listener, POLLIN, hear_call, NULL);
+		await(listener, POLLIN, on_syscall, NULL);
 	else
 		await_time(AGAIN_MS);
 }

@@ -21,8 +21,8 @@
 #include <sys/wait.h>
 
 #define SIOCUNIXPID (0x89E0 + 1)	/* image/kernel/patches/unix-elsewhere.patch */
-#define SIOCUNIXFILES (0x89E0 + 2)	/* image/kernel/patches/unix-files.patch */
-#define SIOCUNIXNAME (0x89E0 + 3)	/* image/kernel/patches/unix-names.patch */
+#define SIOCUNIXFILES (0x89E0 + 2)	/* image/kernel/patches/unix-forwarder.patch */
+#define SIOCUNIXNAME (0x89E0 + 3)	/* image/kernel/patches/unix-elsewhere.patch */
 
 enum {
 	MOST_GROUPS = 1024,
@@ -44,7 +44,7 @@ struct link *next_link(const struct link *before)
 }
 
 /* ssid knows only the links of this node's clients. */
-static void tell_link(const struct link *link, enum frame_type type)
+static void report_link(const struct link *link, enum frame_type type)
 {
 	const struct frame head = {
 		.type = (uint8_t)type, .kind = KIND_SOCKET, .owner = link->owner,
@@ -52,20 +52,20 @@ static void tell_link(const struct link *link, enum frame_type type)
 	};
 
 	if (link->role == UNIX_LISTEN)
-		tell_daemon(&head, NULL);
+		notify_daemon(&head, NULL);
 }
 
-void tell_links(void)
+void report_links(void)
 {
 	for (const struct link *link = next_link(NULL); link; link = next_link(link))
-		tell_link(link, FRAME_HELD);
+		report_link(link, FRAME_HELD);
 }
 
 static void forget(struct end *end)
 {
 	struct link *link = end->more;
 
-	tell_link(link, FRAME_GONE);
+	report_link(link, FRAME_GONE);
 	close_one(link->local);
 	close_one(link->line);
 	close_one(link->process);
@@ -84,7 +84,7 @@ static struct link *add_link(const struct call *call, uint32_t type, enum link_s
 	struct link *link = copy_of(&like, sizeof(like));
 
 	link->end = add_end((struct end){ .kind = KIND_SOCKET, .number = call->head.end, .fd = -1, .more = link });
-	tell_link(link, FRAME_HELD);
+	report_link(link, FRAME_HELD);
 	return link;
 }
 
@@ -92,7 +92,7 @@ static void carry(struct link *link)
 {
 	(void)fcntl(link->local, F_SETFL, fcntl(link->local, F_GETFL) | O_NONBLOCK);
 	link->state = CARRIED;
-	link->end->stirs = true;
+	link->end->pending = true;
 }
 
 /* Disables TCP's timeouts: a peer that does not read for long is not dead; ssid reports deaths. */
@@ -131,25 +131,25 @@ static void set_pid(int fd, pid_t pid)
 }
 
 /* A link cannot carry most descriptors, so their sender must get an error. */
-static int make_socket(const struct unix_wish *wish)
+static int make_socket(const struct unix_connect *options)
 {
-	const int none = 0, fd = socket(AF_UNIX, (int)wish->type | SOCK_CLOEXEC, 0);
+	const int none = 0, fd = socket(AF_UNIX, (int)options->type | SOCK_CLOEXEC, 0);
 
 	if (fd < 0)
 		return -1;
 	(void)setsockopt(fd, SOL_SOCKET, SO_PASSRIGHTS, &none, sizeof(none));
 	(void)ioctl(fd, SIOCUNIXFILES, (long)porter_root);
-	set_pid(fd, wish->pid);
+	set_pid(fd, options->pid);
 	return fd;
 }
 
 /* -- for clients of other nodes --------------------------------------------------------------- */
 
 /* Returns a socket that is connected as the client's own would be, with its name; -1 and errno. */
-static int connect_as(const struct unix_wish *wish, const unsigned char *data)
+static int connect_as(const struct unix_connect *options, const unsigned char *data)
 {
 	struct sockaddr_un address = { .sun_family = AF_UNIX };
-	const int fd = make_socket(wish);
+	const int fd = make_socket(options);
 	struct unix_bound bound;
 	struct file_name file;
 	int found;
@@ -163,11 +163,11 @@ static int connect_as(const struct unix_wish *wish, const unsigned char *data)
 		errno = errno == ESTALE ? ECONNREFUSED : errno;
 		return -1;
 	}
-	if (wish->flags & UNIX_NONBLOCK)
+	if (options->flags & UNIX_NONBLOCK)
 		(void)fcntl(fd, F_SETFL, O_RDWR | O_NONBLOCK);
 	(void)snprintf(address.sun_path, sizeof(address.sun_path), "/proc/self/fd/%d", found);
-	if (setgroups(wish->groups, (const void *)(data + OF_CONNECT)) || setresgid(wish->gid, wish->gid, wish->gid) ||
-	    setresuid(wish->uid, wish->uid, wish->uid) ||
+	if (setgroups(options->groups, (const void *)(data + OF_CONNECT)) || setresgid(options->gid, options->gid, options->gid) ||
+	    setresuid(options->uid, options->uid, options->uid) ||
 	    connect(fd, (const struct sockaddr *)&address, sizeof(address)))
 		return -1;
 	return fd;
@@ -176,13 +176,13 @@ static int connect_as(const struct unix_wish *wish, const unsigned char *data)
 /* Runs in a worker: connecting may block on the server or on the root. */
 static struct outcome connect_there(const struct call *call, int root, bool waits)
 {
-	struct unix_wish wish;
+	struct unix_connect options;
 	int fd;
 
 	(void)waits;
 	porter_root = root;
-	memcpy(&wish, call->data, sizeof(wish));
-	fd = connect_as(&wish, call->data + sizeof(wish));
+	memcpy(&options, call->data, sizeof(options));
+	fd = connect_as(&options, call->data + sizeof(options));
 	return (struct outcome){ .result = fd < 0 ? -errno : 0, .fd = fd };
 }
 
@@ -194,16 +194,16 @@ static void take(struct call *call, int64_t result, int fd)
 		gid_t groups[MOST_GROUPS];
 	} listening;
 	socklen_t size = sizeof(listening.peer), groups = sizeof(listening.groups);
-	struct unix_wish wish;
+	struct unix_connect options;
 	struct link *link;
 
 	if (fd < 0) {
 		answer(call, result < 0 ? result : -EMFILE, NULL, 0);
 		return;
 	}
-	memcpy(&wish, call->data, sizeof(wish));
-	link = add_link(call, wish.type, CONNECTED, fd);
-	link->local_ended = wish.type == SOCK_DGRAM;
+	memcpy(&options, call->data, sizeof(options));
+	link = add_link(call, options.type, CONNECTED, fd);
+	link->local_ended = options.type == SOCK_DGRAM;
 	if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &listening.peer, &size))
 		size = 0;
 	if (!size || getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, listening.groups, &groups))
@@ -219,32 +219,32 @@ static void look_later(void)
 		looks_at_ms = now_ms() + TICK_MS;
 }
 
-static int bind_as(const struct unix_wish *wish, const unsigned char *groups, int fd)
+static int bind_as(const struct unix_connect *options, const unsigned char *groups, int fd)
 {
 	struct sockaddr_un address = { .sun_family = AF_UNIX };
 	const int length = snprintf(address.sun_path + 1, sizeof(address.sun_path) - 1, "ssi.%016llx",
-				    (unsigned long long)wish->number);
+				    (unsigned long long)options->number);
 	const socklen_t size = (socklen_t)offsetof(struct sockaddr_un, sun_path) + 1 + (socklen_t)length;
 	const int told = 1;
 
-	if (wish->type == SOCK_DGRAM)
+	if (options->type == SOCK_DGRAM)
 		return setsockopt(fd, SOL_SOCKET, SO_PASSCRED, &told, sizeof(told)) ||
 			bind(fd, (const struct sockaddr *)&address, size) ? errno : 0;
-	if (setgroups(wish->groups, (const void *)groups) || setegid(wish->gid) || seteuid(wish->uid) ||
+	if (setgroups(options->groups, (const void *)groups) || setegid(options->gid) || seteuid(options->uid) ||
 	    bind(fd, (const struct sockaddr *)&address, size) || listen(fd, 1))
 		return errno;
 	return 0;
 }
 
-static void begin_listen(struct call *call, const struct unix_wish *wish, const unsigned char *data)
+static void begin_listen(struct call *call, const struct unix_connect *options, const unsigned char *data)
 {
 	struct link *link;
 	int error;
 
-	link = add_link(call, wish->type, AWAITED, make_socket(wish));
+	link = add_link(call, options->type, AWAITED, make_socket(options));
 	memcpy(&link->client, data, sizeof(link->client));
 	take_line(link);
-	error = link->local < 0 ? ENOMEM : bind_as(wish, data + sizeof(link->client), link->local);
+	error = link->local < 0 ? ENOMEM : bind_as(options, data + sizeof(link->client), link->local);
 	if (seteuid(0) || setegid(0) || setgroups(0, NULL))
 		abort();
 	if (!error && link->type == SOCK_DGRAM) {
@@ -289,8 +289,8 @@ static bool is_abandoned(struct link *link)
 }
 
 /* Ends links whose client was killed before connecting, and links to a closed socket
- * (unix-messages.patch). */
-void look_after_links(void)
+ * (unix-forwarder.patch). */
+void check_links(void)
 {
 	const bool is_time = looks_at_ms && now_ms() >= looks_at_ms;
 
@@ -307,7 +307,7 @@ void look_after_links(void)
 			close_end(link->end);
 		} else if (sends && poll_now(link->local, POLLMSG) & POLLMSG) {
 			begin_closing(link);
-			link->end->stirs = true;
+			link->end->pending = true;
 		}
 	}
 	if (looks_at_ms)
@@ -355,21 +355,21 @@ void forget_begun(void)
 static void begin_link(struct call *call)
 {
 	const bool connects = call->head.operation == OPERATION_CONNECT;
-	const size_t before = sizeof(struct unix_wish) + (connects ? OF_CONNECT : sizeof(struct unix_client));
-	struct unix_wish wish = { 0 };
+	const size_t before = sizeof(struct unix_connect) + (connects ? OF_CONNECT : sizeof(struct unix_client));
+	struct unix_connect options = { 0 };
 	struct file_name file = { 0 };
 
 	if (call->length >= before)
-		memcpy(&wish, call->data, sizeof(wish));
+		memcpy(&options, call->data, sizeof(options));
 	if (call->length >= before && connects)
-		memcpy(&file, call->data + sizeof(wish), sizeof(file));
-	if (call->length != before + wish.groups * sizeof(gid_t) || wish.groups > MOST_GROUPS ||
+		memcpy(&file, call->data + sizeof(options), sizeof(file));
+	if (call->length != before + options.groups * sizeof(gid_t) || options.groups > MOST_GROUPS ||
 	    file.words > sizeof(file.handle) / sizeof(file.handle[0]) || (!connects && given_fd < 0))
 		answer(call, -EINVAL, NULL, 0);
 	else if (connects)
 		begin_worker(call, connect_there, porter_root);
 	else
-		begin_listen(call, &wish, call->data + sizeof(wish));
+		begin_listen(call, &options, call->data + sizeof(options));
 }
 
 static void attempt(struct call *call)
@@ -399,7 +399,7 @@ static void attempt(struct call *call)
 		if (!link || link->state != CARRIED || link->type != SOCK_DGRAM)
 			break;
 		link->finishes = true;
-		end->stirs = true;
+		end->pending = true;
 		break;
 	case OPERATION_CLOSE:
 		if (end)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
  * Connections by named Unix sockets: ssid's orders to the porter, and the frames between two
- * porters on a connection's line. ssi.node.unix.links is the same in Python.
+ * porters on a connection's line. ssi.node.objects.unix.links is the same in Python.
  */
 #ifndef SSI_UNIX_H
 #define SSI_UNIX_H
@@ -14,14 +14,14 @@ enum unix_role { UNIX_CONNECT = 1, UNIX_LISTEN = 2 };	/* the operation that made
 enum { UNIX_NONBLOCK = 1 };	/* flags of CONNECT */
 
 /* How a connection is made. */
-struct unix_wish {
+struct unix_connect {
 	uint64_t number;	/* of LISTEN: of its abstract name (image/kernel/patches/unix-elsewhere.patch) */
 	uint32_t type, flags;
 	int32_t pid;		/* the IDs with which the porter makes the connection */
 	uint32_t uid, gid, groups;
 } __attribute__((packed));
 
-/* The file to which the client's socket is bound, or 0 (image/kernel/patches/unix-names.patch). */
+/* The file to which the client's socket is bound, or 0 (image/kernel/patches/unix-elsewhere.patch). */
 struct unix_bound {
 	uint64_t file;
 	char path[108];

@@ -129,9 +129,9 @@ size_t describe_file(int fd, uint64_t number, struct unix_told *told)
 
 /* The opener uses the userland's mounts: a descriptor of the ramdisk's mount would let a user walk
  * up to the ramdisk. */
-enum { USERS_ROOT, USERS_MEMORY, USERS_DEVICES, USERS_STREAMS, FOLDERS };
+enum { USERS_ROOT, USERS_MEMORY, USERS_DEVICES, USERS_STREAMS, DIRECTORIES };
 
-static int folders[FOLDERS];
+static int directories[DIRECTORIES];
 
 static int open_device(const struct unix_passed *head)
 {
@@ -142,19 +142,19 @@ static int open_device(const struct unix_passed *head)
 
 	for (size_t i = 0; i < sizeof(devices) / sizeof(devices[0]); i++)
 		if (devices[i].number == head->device)
-			return openat(folders[USERS_DEVICES], devices[i].name, (int)head->flags);
+			return openat(directories[USERS_DEVICES], devices[i].name, (int)head->flags);
 	errno = ENODEV;
 	return -1;
 }
 
-/* The stream's name holds all that ssid needs (ssi.node.devfs.streams). */
+/* The stream's name holds all that ssid needs (ssi.node.objects.devfs.streams). */
 static int open_stream(const struct unix_passed *head)
 {
 	char name[80];
 
 	(void)snprintf(name, sizeof(name), ".stream%u-%llx-%o-%x", head->node, (unsigned long long)head->number,
 		       head->mode, head->rdev);
-	return openat(folders[USERS_STREAMS], name, (int)head->flags | O_NOCTTY);
+	return openat(directories[USERS_STREAMS], name, (int)head->flags | O_NOCTTY);
 }
 
 /* Looks up the path first: the kernel would show no path for a file opened by handle alone. */
@@ -164,7 +164,7 @@ static int open_file(const struct unix_passed *head, const char *path)
 		.flags = O_PATH | O_NOFOLLOW | O_CLOEXEC,
 		.resolve = RESOLVE_BENEATH | RESOLVE_NO_XDEV | RESOLVE_NO_SYMLINKS,
 	};
-	const int mount = folders[head->in_memory ? USERS_MEMORY : USERS_ROOT];
+	const int mount = directories[head->in_memory ? USERS_MEMORY : USERS_ROOT];
 	/* By the ramdisk's way to the root, on which nothing else is mounted; without the first slash. */
 	const int known = *path ? (int)syscall(__NR_openat2, porter_root, path + 1, &how, sizeof(how)) : -1;
 	struct file_name file = head->file;
@@ -194,13 +194,13 @@ static int open_told(const struct unix_told *told)
 
 void be_opener(int root)
 {
-	static const char *const paths[FOLDERS] = { "/", "/dev/shm", "/dev", "/devfs" };
+	static const char *const paths[DIRECTORIES] = { "/", "/dev/shm", "/dev", "/devfs" };
 	struct unix_told told;
 	ssize_t size;
 
 	(void)prctl(PR_SET_NAME, "unixopener");
 	porter_root = root;
-	if (!open_folders(paths, folders, FOLDERS))
+	if (!open_directories(paths, directories, DIRECTORIES))
 		return;
 	while ((size = recv(TO_PORTER, &told, sizeof(told) - 1, 0)) >= (ssize_t)sizeof(told.head)) {
 		struct frame head = { .type = FRAME_ANSWER };

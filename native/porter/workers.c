@@ -100,7 +100,7 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 			.id = call->head.id, .result = call->worker,
 		};
 
-		tell_daemon(&head, NULL);
+		notify_daemon(&head, NULL);
 	}
 }
 
@@ -132,10 +132,10 @@ void end_workers(uint8_t kind, uint64_t end)
 			answer(call, -ECONNRESET, NULL, 0);
 }
 
-void hear_worker(struct call *call)
+void on_worker(struct call *call)
 {
 	int fd;
-	const ssize_t got = hear_packet(call->fd, &packet, sizeof(packet), &fd);
+	const ssize_t got = receive_packet(call->fd, &packet, sizeof(packet), &fd);
 
 	if (got < 0)
 		return;
@@ -191,7 +191,7 @@ static void take_held(struct end *end, struct call *call)
 		close_end(end);
 }
 
-void hear_holder(void *what, short events)
+void on_holder(void *what, short events)
 {
 	struct end *end = what;
 	struct call *call;
@@ -201,7 +201,7 @@ void hear_holder(void *what, short events)
 	(void)events;
 	if (end->fd < 0)
 		return;
-	got = hear_packet(end->fd, &packet, sizeof(packet), &fd);
+	got = receive_packet(end->fd, &packet, sizeof(packet), &fd);
 	call = got > 0 ? find_call(&packet.head) : NULL;
 	if (!got)
 		close_end(end);

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: LGPL-2.1-or-later
 """The interface through which a Python program queries its cluster: `import ssi.api`.
 
-Each call asks ssid, and waits up to ten seconds while ssid restarts. The C equivalent is libssi
-(ssi.h).
+Each call asks ssid, and waits while ssid restarts. The C equivalent is libssi (ssi.h).
 """
 
 from __future__ import annotations
@@ -17,11 +16,10 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import TracebackType
 from typing import NoReturn, Self
 
 from ssi.common import frames
-from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
+from ssi.common.errors import Denied, NodeLost, ProtocolError, SsiError, TimedOut, UsageError
 from ssi.common.frames import Reply
 
 __all__ = [
@@ -31,7 +29,7 @@ __all__ = [
     "wait_for_transition",
 ]  # fmt: skip
 
-FOLDER = Path(frames.FOLDER)
+DIRECTORY = Path(frames.DIRECTORY)
 SERVER_UID = 0
 PATIENCE_S = 10.0
 STEP_S = 0.02
@@ -44,13 +42,6 @@ class NotOnCluster(SsiError):
     """This machine is no node of a cluster."""
 
     code = "not-on-cluster"
-
-
-class Denied(SsiError):
-    """Only root may do this."""
-
-    code = "denied"
-    exit_status = 77
 
 
 class CannotMove(SsiError):
@@ -104,14 +95,14 @@ class Node:
 
 
 def _connect() -> socket.socket:
-    if not FOLDER.is_dir():
-        raise NotOnCluster(f"this is no node of a cluster: {FOLDER} is missing")
+    if not DIRECTORY.is_dir():
+        raise NotOnCluster(f"this is no node of a cluster: {DIRECTORY} is missing")
     line = socket.socket(socket.AF_UNIX)
     try:
-        line.connect(str(FOLDER / frames.SOCKET_NAME))
+        line.connect(str(DIRECTORY / frames.SOCKET_NAME))
         data = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         if _CREDENTIALS.unpack(data)[1] != SERVER_UID:
-            raise ProtocolError(f"the listener in {FOLDER} is not the node daemon")
+            raise ProtocolError(f"the listener in {DIRECTORY} is not the node daemon")
     except BaseException:
         line.close()
         raise
@@ -264,17 +255,17 @@ def migrate(node: int, pid: int | None = None) -> None:
     Raises UsageError for an invalid node number, Denied for a process that the caller may not
     signal, and CannotMove with the reasons if the process stays.
     """
-    folder = Path(f"/proc/{'self' if pid is None else pid}")
+    directory = Path(f"/proc/{'self' if pid is None else pid}")
     try:
         # Unbuffered: the result of the write is the result of the move.
-        with (folder / "goto").open("wb", buffering=0) as goto:
+        with (directory / "goto").open("wb", buffering=0) as goto:
             goto.write(str(node).encode())
     except FileNotFoundError:
-        if not FOLDER.is_dir():
-            raise NotOnCluster(f"this is no node of a cluster: {FOLDER} is missing") from None
+        if not DIRECTORY.is_dir():
+            raise NotOnCluster(f"this is no node of a cluster: {DIRECTORY} is missing") from None
         raise CannotMove(f"there is no process {pid}") from None
     except OSError as error:
-        _raise_refusal(error, folder, node)
+        _raise_refusal(error, directory, node)
 
 
 def migrate_group(node: int, group: int) -> None:
@@ -316,15 +307,15 @@ def _lives(pid: int) -> bool:
     return True
 
 
-def _raise_refusal(error: OSError, folder: Path, node: int) -> NoReturn:
+def _raise_refusal(error: OSError, directory: Path, node: int) -> NoReturn:
     if error.errno == errno.EINVAL:
         raise UsageError(f"{node} is not a node number") from error
     if error.errno == errno.EPERM:
-        raise Denied(f"{folder.name} is not yours") from error
+        raise Denied(f"{directory.name} is not yours") from error
     reasons = ""
     if error.errno == errno.EBUSY:
         with contextlib.suppress(OSError):
-            reasons = "; ".join((folder / "cantmove").read_text().splitlines())
+            reasons = "; ".join((directory / "cantmove").read_text().splitlines())
     raise CannotMove(reasons or error.strerror or str(error)) from error
 
 
@@ -345,12 +336,7 @@ class Events:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:

@@ -77,17 +77,17 @@ def keep_blocked(item: pytest.Item, kept: Path) -> None:
         for node in range(1, cluster.count + 1):
             words = ["-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c"]
             with contextlib.suppress(subprocess.TimeoutExpired):
-                said = ssi.try_("exec", *words, BLOCKED, within_s=LOOK_S)
+                said = ssi.try_("exec", *words, BLOCKED, timeout_s=LOOK_S)
                 (kept / f"blocked-{cluster.number}-{node}").write_text(said.out + said.err)
 
 
 @pytest.fixture(scope="session")
 def person() -> Iterator[Person]:
     """A normal user; at the end no process of that user may be left."""
-    # Not pytest's own folder: that is closed to other users, and too deep for a socket's path.
-    with tempfile.TemporaryDirectory(prefix="ssi-", ignore_cleanup_errors=True) as folder:
-        Path(folder).chmod(0o755)
-        with normal_user(Path(folder) / "home") as person:
+    # Not pytest's own directory: that is closed to other users, and too deep for a socket's path.
+    with tempfile.TemporaryDirectory(prefix="ssi-", ignore_cleanup_errors=True) as directory:
+        Path(directory).chmod(0o755)
+        with normal_user(Path(directory) / "home") as person:
             yield person
             left = person.wait_alone()
             assert not left, f"left behind: {left}"

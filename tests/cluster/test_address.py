@@ -120,7 +120,7 @@ def ask(cluster: Cluster, node: int, port: int, count: int, at: str = CLUSTER_AD
 
 
 def wait_leads(
-    cluster: Cluster, port: int, *nodes: int, at: str = CLUSTER_ADDRESS, within_s: float = 60,
+    cluster: Cluster, port: int, *nodes: int, at: str = CLUSTER_ADDRESS, timeout_s: float = 60,
     asker: int = 0,
 ) -> None:  # fmt: skip
     """Wait until the address leads to all of `nodes`, and to no other."""
@@ -130,7 +130,7 @@ def wait_leads(
         done = ask(cluster, asker or max(cluster.nodes()), port, 50, at)
         return set(done.out) == wanted and done.status == 0
 
-    wait_until(leads, f"port {port} of {at} leads to {nodes}", within_s=within_s)
+    wait_until(leads, f"port {port} of {at} leads to {nodes}", timeout_s=timeout_s)
 
 
 @contextlib.contextmanager
@@ -263,8 +263,8 @@ def test_the_director_dies(trio: Cluster) -> None:
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
         trio.crash(director)
         # Before the others forget where the addresses were.
-        wait_leads(trio, 7400, *others, within_s=15)
-        wait_leads(trio, 7400, *others, at=IPV6, within_s=15)
+        wait_leads(trio, 7400, *others, timeout_s=15)
+        wait_leads(trio, 7400, *others, at=IPV6, timeout_s=15)
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
 
 

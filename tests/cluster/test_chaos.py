@@ -105,7 +105,7 @@ class Chaos:
         self.count_on(*nodes)
 
     def died_between(self, node: int, first: float, last: float) -> bool:
-        """Tell whether `node` was killed between two times."""
+        """Return whether `node` was killed between two times."""
         return any(n == node and first < after and before < last for n, before, after in self.kills)
 
     def lines(self, name: str) -> list[list[str]]:
@@ -137,7 +137,7 @@ def chaos(ssi: Ssi) -> Iterator[Chaos]:
 
 
 def pending(cluster: Cluster) -> bool:
-    """Tell whether a script has still to run, or the view to change."""
+    """Return whether a script has still to run, or the view to change."""
     nodes = cluster.nodes()
     states = cluster.run(max(nodes), "cluster", "-v")
     views = {(row["view"], tuple(row["members"])) for row in nodes.values()}

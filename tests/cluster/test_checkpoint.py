@@ -370,7 +370,7 @@ LOSSES = {
     "print(1, flush=True); time.sleep(1000)'",
     "the FIFO": "rm -f /srv/fifo; mkfifo /srv/fifo; exec python3 -c 'import time; "
     'f = open("/srv/fifo", "r+b", 0); print(1, flush=True); time.sleep(1000)\'',
-    "another name now, in another folder": "exec python3 -c 'import os, time; "
+    "another name now, in another directory": "exec python3 -c 'import os, time; "
     'f = open("/srv/lost", "w"); os.makedirs("/srv/other", exist_ok=True); '
     'os.link("/srv/lost", f"/srv/other/{os.getpid()}"); os.unlink("/srv/lost"); '
     "print(1, flush=True); time.sleep(1000)'",

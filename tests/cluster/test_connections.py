@@ -103,7 +103,7 @@ while True:
     server.sendto(said + b" " + os.uname().nodename.encode(), client)
 """
 
-# Sends requests until its input ends; prints how many got no answer, and which nodes answered.
+# Sends requests until its input ends; prints each new node that answers, then the lost requests.
 ASKS = """
 import select, socket, sys
 line = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
@@ -117,20 +117,20 @@ while not said:
         said = line.recv(100)
     except OSError:
         pass
-print("answered", flush=True)
 line.settimeout(2)
-count, lost, nodes = 0, 0, []
+count, lost, node = 0, 0, b""
 while not select.select([sys.stdin], [], [], 0.01)[0]:
     count += 1
     line.send(b"%d" % count)
     try:
         while (said := line.recv(100).split())[0] != b"%d" % count:
             pass
-        if said[1].decode() not in nodes[-1:]:
-            nodes.append(said[1].decode())
+        if said[1] != node:
+            node = said[1]
+            print(node.decode(), flush=True)
     except OSError:
         lost += 1
-print(lost, ",".join(nodes))
+print(lost)
 """
 
 # Makes a connection after the other, until its input ends; says how many. None may be refused.
@@ -250,14 +250,13 @@ def test_datagrams(trio: Cluster, address: str) -> None:
     with trio.start(1, *PYTHON, DATAGRAMS, address, "7004") as server:
         pid = read_line(server)
         client = trio.start(3, *PYTHON, ASKS, address, "7004")
-        assert read_line(client) == "answered"
+        assert read_line(client) == "node1"
         for node in (2, 3, 1):
             trio.run(1, "migrate", str(node), pid)
-        said, _ = client.communicate(b"\n", timeout=60)
-        lost, nodes = said.decode().split()
+            assert read_line(client) == f"node{node}"
+        lost, _ = client.communicate(b"\n", timeout=60)
         trio.run(1, "kill", pid)
     assert int(lost) <= 3
-    assert nodes == "node1,node2,node3,node1"
 
 
 def test_a_port_that_is_taken(trio: Cluster) -> None:
@@ -338,13 +337,16 @@ for node in second, third:
 )
 
 
-def test_a_new_client_has_the_port_of_a_connection_that_moved(trio: Cluster) -> None:
+@pytest.mark.parametrize("place", [0, 2], ids=["from-director", "to-director"])
+def test_a_new_client_has_the_port_of_a_connection_that_moved(trio: Cluster, place: int) -> None:
     """The director remembers a closed connection and its node for two minutes."""
     director = int(trio.nodes()[1]["init_node"])
-    first, second = {1, 2, 3} - {director}
-    with serving(trio, first, 7014) as pid:
-        words = CLUSTER_ADDRESS, "7014", pid, str(second), str(director)
-        assert trio.python(second, SAME_PORT, *words) == f"on node{second}\non node{director}\n"
+    nodes = sorted({1, 2, 3} - {director})
+    nodes.insert(place, director)
+    first, second, third = nodes
+    with serving(trio, first, 7014 + place) as pid:
+        words = CLUSTER_ADDRESS, str(7014 + place), pid, str(second), str(third)
+        assert trio.python(second, SAME_PORT, *words) == f"on node{second}\non node{third}\n"
 
 
 @pytest.mark.slow

@@ -22,8 +22,8 @@ def copy(cluster: Cluster, *words: str) -> Result:
 
 
 @pytest.fixture
-def folder(trio: Cluster) -> Path:
-    """A folder of the person."""
+def directory(trio: Cluster) -> Path:
+    """A directory of the person."""
     path = trio.ssi.person.home / "files"
     subprocess.run(["rm", "-rf", path], check=True)
     path.mkdir()
@@ -37,32 +37,32 @@ def folder(trio: Cluster) -> Path:
     return path
 
 
-def test_a_folder_goes_in_and_comes_back(trio: Cluster, folder: Path) -> None:
+def test_a_directory_goes_in_and_comes_back(trio: Cluster, directory: Path) -> None:
     assert copy(trio, "-r", "files", "1:") == Result(0, "", "")
     assert trio.run(2, "/root/files/run") == "it runs\n"
     said = trio.run(3, "stat", "-c", "%a %U %.9Y", "/root/files/run")
     assert said == "750 root 1700000000.123456789\n"
     assert copy(trio, "-r", "node3:files", "back") == Result(0, "", "")
-    back = folder.with_name("back")
-    assert (back / "deep" / ODD).read_bytes() == (folder / "deep" / ODD).read_bytes()
-    assert (back / "run").stat().st_mtime_ns == (folder / "run").stat().st_mtime_ns
-    assert (back / "run").stat().st_mode == (folder / "run").stat().st_mode
+    back = directory.with_name("back")
+    assert (back / "deep" / ODD).read_bytes() == (directory / "deep" / ODD).read_bytes()
+    assert (back / "run").stat().st_mtime_ns == (directory / "run").stat().st_mtime_ns
+    assert (back / "run").stat().st_mode == (directory / "run").stat().st_mode
     assert copy(trio, "2:/etc/hostname", "2:/etc/hosts", ".") == Result(0, "", "")
-    assert (folder.parent / "hostname").read_text() == "node2\n"
+    assert (directory.parent / "hostname").read_text() == "node2\n"
     assert copy(trio, "-r", "2:/proc/meminfo", "2:files/deep/..", "back") == Result(0, "", "")
     assert (back / "meminfo").read_text().startswith("MemTotal:")
     assert (back / "files/run").exists()
     trio.run(1, "rm", "-r", "/root/files")
 
 
-def test_mistakes_are_said(trio: Cluster, folder: Path) -> None:
-    assert folder.is_dir()
+def test_mistakes_are_said(trio: Cluster, directory: Path) -> None:
+    assert directory.is_dir()
     for words, said in {
-        ("files", "1:"): "files: is a folder; -r copies it",
-        ("files/run", "1:/no/such/folder/"): "there is no such folder",
+        ("files", "1:"): "files: is a directory; -r copies it",
+        ("files/run", "1:/no/such/directory/"): "there is no such directory",
         ("files/run", "1:/proc/nothing"): "node1: /proc/nothing: ",
         ("2:/no/such/file", "."): "node2: /no/such/file: No such file or directory",
-        ("2:/etc/hosts", "/no/such/folder/x"): "/no/such/folder/x: No such file or directory",
+        ("2:/etc/hosts", "/no/such/directory/x"): "/no/such/directory/x: No such file or directory",
         ("no-such-file", "1:"): "no-such-file: No such file or directory",
     }.items():
         result = copy(trio, *words)
@@ -71,8 +71,8 @@ def test_mistakes_are_said(trio: Cluster, folder: Path) -> None:
         assert "Traceback" not in result.err
 
 
-def test_a_full_disk_keeps_the_old_file(trio: Cluster, folder: Path) -> None:
-    assert folder.is_dir()
+def test_a_full_disk_keeps_the_old_file(trio: Cluster, directory: Path) -> None:
+    assert directory.is_dir()
     trio.run(1, "sh", "-ec", "mkdir /run/small; mount -t tmpfs -o size=1m none /run/small; "
              "echo old >/run/small/big")  # fmt: skip
     result = copy(trio, f"files/deep/{ODD}", "1:/run/small/big")

@@ -56,7 +56,7 @@ def getty(cluster: Cluster, node: int) -> str:
 
 
 def answers(cluster: Cluster, node: int) -> bool:
-    """Tell whether the daemon of `node` answers, and has the same view as the other nodes."""
+    """Return whether the daemon of `node` answers, and has the same view as the other nodes."""
     result = cluster.try_run(node, "cluster")
     return result.status == 0 and result.out == "1-3\n"
 

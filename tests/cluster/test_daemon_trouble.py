@@ -159,3 +159,8 @@ def test_a_command_waits_for_a_daemon_that_loads_slowly(single: Cluster) -> None
     wait_until(lambda: single.try_run(1, "cat", "/run/said").out, "the command has ended")
     assert single.run(1, "cat", "/run/said") == "1\n"
     assert single.run(1, "nice") == "0\n"
+
+
+def test_the_daemon_has_a_priority_that_its_children_lack(single: Cluster) -> None:
+    script = f'{FIND_DAEMON} cut -d" " -f19 /proc/$daemon/stat /proc/$(pidof porter -s)/stat'
+    assert run_in_ramdisk(single, 1, script).out.split() == ["-15", "0"]

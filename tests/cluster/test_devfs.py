@@ -23,9 +23,9 @@ from support.terminal import PASSWORD, attached
 LOOK = """
 import json, os, stat, sys
 found = {}
-for folder, names, files in os.walk(sys.argv[1]):
+for directory, names, files in os.walk(sys.argv[1]):
     for name in names + files:
-        path = os.path.join(folder, name)
+        path = os.path.join(directory, name)
         status = os.lstat(path)
         kind = stat.S_IFMT(status.st_mode)
         if kind in (stat.S_IFDIR, stat.S_IFCHR, stat.S_IFBLK, stat.S_IFLNK):
@@ -79,7 +79,7 @@ def refused(actor: Actor, *words: object) -> int:
 
 
 def has_ended(reading: Doing) -> bool:
-    """Tell whether the reader of a terminal has been told that the terminal is gone."""
+    """Return whether the reader of a terminal has been told that the terminal is gone."""
     try:
         return bool(reading.result() == "")
     except Refused as refusal:
@@ -88,7 +88,7 @@ def has_ended(reading: Doing) -> bool:
 
 
 def look(cluster: Cluster, node: int, path: str) -> dict[str, list[object]]:
-    """Return what there is below a folder."""
+    """Return what there is below a directory."""
     found: dict[str, list[object]] = json.loads(cluster.python(node, LOOK, path))
     return found
 

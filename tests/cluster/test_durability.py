@@ -154,7 +154,7 @@ def read_numbers(cluster: Cluster, node: int, store: Store) -> set[int]:
         words[:] = done.out.split()
         return done.status == 0 and not done.err and all(map(str.isdecimal, words))
 
-    wait_until(answers, f"{store.client} gets an answer", within_s=300)
+    wait_until(answers, f"{store.client} gets an answer", timeout_s=300)
     return set(map(int, words))
 
 
@@ -166,7 +166,7 @@ def crash_under_load(cluster: Cluster, node: int, first: int) -> dict[str, list[
         for writer, lines in zip(writers, heard, strict=True):
             assert writer.stdout
             pool.submit(lines.extend, writer.stdout)
-        wait_until(lambda: min(map(len, heard)) >= WRITES, "all clients write", within_s=120)
+        wait_until(lambda: min(map(len, heard)) >= WRITES, "all clients write", timeout_s=120)
     for writer in writers:
         writer.communicate()
     return dict(zip(STORES, heard, strict=True))

@@ -15,7 +15,7 @@ from support.person import Person
 
 SCRIPTS = sorted(path for path in TOP.glob("examples/*.py") if os.access(path, os.X_OK))
 EXAMPLES = ["demo.py", *slowly(*(path.name for path in SCRIPTS if path.name != "demo.py"))]
-WITHIN_S = 400
+TIMEOUT_S = 400
 """An example takes two minutes at most on a machine that does nothing else."""
 
 BUSY = "TOKEN=2000\n"
@@ -32,7 +32,7 @@ def newcomer(person: Person) -> Person:
     return newcomer
 
 
-@pytest.mark.timeout(WITHIN_S)
+@pytest.mark.timeout(TIMEOUT_S)
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_example_proves_what_it_claims(newcomer: Person, name: str) -> None:
     done = subprocess.run(

@@ -21,7 +21,7 @@ def test_a_shell_has_all_that_a_terminal_is(trio: Cluster) -> None:
         assert shell.run("tty").startswith("/dev/pts/")
         assert shell.run("stty size; echo $TERM; uname -n") == "30 100\nxterm-256color\nnode2\n"
         shell.resize(41, 132)
-        wait_until(lambda: shell.run("stty size") == "41 132\n", "the new size", within_s=10)
+        wait_until(lambda: shell.run("stty size") == "41 132\n", "the new size", timeout_s=10)
         shell.type("sh -c 'echo slee''ping; exec sleep 1000'\r")
         shell.expect("sleeping")
         shell.type("\x03")
@@ -55,7 +55,9 @@ def test_a_window_that_is_closed_takes_its_shell_along(trio: Cluster, first: str
         shell.expect("# ")
         pid = shell.run(f"{first} sleep 30 & echo $$").split()[-1]
     wait_until(
-        lambda: trio.try_run(1, "kill", "-0", pid).status == 1, "the shell was hung up", within_s=20
+        lambda: trio.try_run(1, "kill", "-0", pid).status == 1,
+        "the shell was hung up",
+        timeout_s=20,
     )
 
 

@@ -56,7 +56,7 @@ def parent(trio: Cluster) -> Iterator[Parent]:
 
 
 def is_orphan(cluster: Cluster, node: int, pid: str) -> bool:
-    """Tell whether init is the parent of a process."""
+    """Return whether init is the parent of a process."""
     return cluster.run(node, "ps", "-o", "ppid=", "-p", pid).split() == ["1"]
 
 

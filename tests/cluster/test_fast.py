@@ -20,7 +20,7 @@ def burn(cluster: Cluster, node: int) -> str:
 
 
 def knows(cluster: Cluster, node: int) -> bool:
-    """Tell whether `node` has heard that nodes 1 and 2 are busy, and node 3 is not."""
+    """Return whether `node` has heard that nodes 1 and 2 are busy, and node 3 is not."""
     said = json.loads(cluster.run(node, "loads", "--json"))
     loads: dict[int, float] = {one["node"]: one["wanted"] for one in said}
     return min(loads.get(1, 0), loads.get(2, 0)) > 1.5 and loads.get(3, 9) < 0.5
@@ -56,5 +56,5 @@ def test_exit_statuses_are_those_of_onnode(busy: Cluster) -> None:
 @pytest.mark.slow
 def test_a_silent_node_is_skipped(busy: Cluster) -> None:
     stopped = stop_daemon(busy, 3, 12)  # a node's last load counts for 5.4 s
-    wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", within_s=12)
+    wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", timeout_s=12)
     assert stopped.wait() == 0

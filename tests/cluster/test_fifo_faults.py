@@ -40,7 +40,7 @@ def fifo(trio: Cluster) -> str:
 
 
 def is_broken(actor: Actor, writing: int) -> bool:
-    """Tell whether the FIFO has no reader."""
+    """Return whether the FIFO has no reader."""
     with pytest.raises(Refused) as caught:
         actor.do("write", writing, "to nobody")
     return caught.value.number == errno.EPIPE
@@ -216,7 +216,7 @@ with open(sys.argv[1] + ".count", "w") as file:
 
 
 def answers(cluster: Cluster, node: int) -> bool:
-    """Tell whether the daemon of `node` answers."""
+    """Return whether the daemon of `node` answers."""
     return cluster.try_run(node, "cluster").out == "1-3\n"
 
 

@@ -57,7 +57,7 @@ def pair(request: pytest.FixtureRequest, actors: dict[int, Actor]) -> tuple[Acto
 
 
 def refuses(number: int, actor: Actor, *words: object) -> bool:
-    """Tell whether a call fails with this error."""
+    """Return whether a call fails with this error."""
     with pytest.raises(Refused) as caught:
         actor.do(*words)  # type: ignore[arg-type]
     return caught.value.number == number

@@ -39,7 +39,7 @@ for node in (3, 1):
 signal.setitimer(signal.ITIMER_REAL, 0)
 for node in (0, 99):
     go(node)
-# A file whose name is in another folder now: that is found when the process is frozen already.
+# A file whose name is in another directory now: that is found when the process is frozen already.
 held = open("/root/held", "wb")
 os.link(held.name, "/srv/other")
 os.unlink(held.name)
@@ -52,7 +52,7 @@ listens = __import__("socket").create_server(("127.0.0.1", 0))
 go(3)
 """
 
-ELSEWHERE = "its file /root/held has another name now, in another folder"
+ELSEWHERE = "its file /root/held has another name now, in another directory"
 
 WRITES = """\
 import os, sys
@@ -80,7 +80,7 @@ def goto(cluster: Cluster, at: int, pid: str, target: int | str) -> Result:
 
 
 def is_at(cluster: Cluster, pid: str, target: int) -> bool:
-    """Tell whether all nodes say that the process is on `target`, by two ways."""
+    """Return whether all nodes say that the process is on `target`, by two ways."""
     for node in (1, 2, 3):
         assert cluster.run(node, "where_pid", pid) == f"{target}\n"
 
@@ -89,7 +89,7 @@ def is_at(cluster: Cluster, pid: str, target: int) -> bool:
         return cluster.run(node, "cat", f"/proc/{pid}/where") == f"{target}\n"
 
     for node in (1, 2, 3):
-        wait_until(lambda: says(node), f"node{node} knows", within_s=5)  # noqa: B023
+        wait_until(lambda: says(node), f"node{node} knows", timeout_s=5)  # noqa: B023
     return True
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""docs/HOWTO.md, typed as it is printed: at a person's shell, and at the nodes' consoles."""
+"""The tutorial and the guides, typed as printed: at a person's shell, and at the consoles."""
 
 from __future__ import annotations
 
@@ -12,21 +12,19 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from ssi.host.paths import TOP
 from support.clusters import Cluster, Images, Ssi, make_home, wait_until
-from support.howto import HOST, Numbers, Step, read_steps
+from support.howto import HOST, PAGES, SOFTWARE, Numbers, Step, read_steps
 from support.packages import install_packages
 from support.person import Person
 from support.terminal import ASKS, DETACH, FIRST_PASSWORD, PASSWORD, ROWS, TAKEN, Terminal
 
-PAGE = TOP / "docs/HOWTO.md"
 COLUMNS = 400
 """No line of the page is broken by the window."""
 CODES = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]|\x1b\][^\x07]*\x07")
 
 ELSEWHERE = {
     "make setup": "`make test` begins with it",
-    "sudo make install": "tests/install does it, in a folder of its own",
+    "sudo make install": "tests/install does it, in a directory of its own",
     "ssi build kernel --source ~/linux-7.2.tar.xz": "compiles another kernel for ten minutes",
     "ssi build root --include vim,strace": "makes another root for minutes",
     "ssi build root --suite forky": "so does this",
@@ -40,8 +38,11 @@ LOOKS = ("cat", "cluster", "migrate --check", "ssi ls", "ssi exec", "spawndaemon
 NOTICE = re.compile(r"\[\d+\][-+]? .*|node\d+ is up|Hello World")
 """What a shell says of its jobs at some time, progress, and what others say on its console."""
 
-SETTING_UP = "What you need"
+SETTING_UP = "tutorial: What you need"
 """The section that is read in the checkout; the rest is typed at home."""
+
+STOPPING = "tutorial: Stopping the cluster"
+"""Left out, so that the guides need no boot; administration.md has the same command."""
 
 PANIC = "ssi exec 2 -- sh -c 'echo c >/proc/sysrq-trigger'"
 TELLS = ("bin/ssi doctor", PANIC)
@@ -115,6 +116,8 @@ class Reader:
         """Type the command of `step`, and compare its output."""
         screen = self.screen(step.node)
         self.finish(step.node)
+        if step.command == PANIC:
+            self.leave_node(2)  # its last words could fill a window that nobody reads
         self._waiting[step.node] = step, len(screen.shown)
         screen.type(self.numbers.put(step.command) + "\r")
         screen.expect(TAKEN)
@@ -126,7 +129,7 @@ class Reader:
             self.finish(step.node)
 
     def has(self, path: str) -> bool:
-        """Tell whether `path` exists on the cluster's root."""
+        """Return whether `path` exists on the cluster's root."""
         return self.cluster.try_run(1, "test", "-e", path).status == 0
 
     def finish(self, node: int) -> None:
@@ -135,7 +138,7 @@ class Reader:
             return
         step, begin = self._waiting.pop(node)
         screen = self.screens[node]
-        screen.expect(ASKS, within_s=180)
+        screen.expect(ASKS, timeout_s=180)
         printed = read_output(screen.shown[begin:])
         status = self._line(screen, "echo $?").split("\n")[0]
 
@@ -158,9 +161,11 @@ class Reader:
         for node in list(self._waiting):
             self.finish(node)
 
-    def forget(self, node: int) -> None:
-        """Forget the commands that have ended with their node."""
+    def leave_node(self, node: int) -> None:
+        """Close the console of a node that ends, and forget its command."""
         self._waiting.pop(node, None)
+        if screen := self.screens.pop(node, None):
+            screen.close()
 
     def _is_as_printed(self, step: Step, printed: str) -> bool:
         lines = [line for line in printed.split("\n") if line.strip()]
@@ -180,9 +185,7 @@ class Reader:
     def leave_nodes(self) -> None:
         """Close the consoles: their shells have ended with their nodes."""
         for node in {*self.screens, *self._waiting} - {HOST}:
-            self.forget(node)
-            if screen := self.screens.pop(node, None):
-                screen.close()
+            self.leave_node(node)
         self.left_open.clear()
 
 
@@ -234,8 +237,8 @@ def watch_logs(reader: Reader, screen: Terminal) -> None:
     reader.finish(HOST)
 
 
-def watch_the_folder(_reader: Reader, screen: Terminal) -> None:
-    """Wait until the folder is watched."""
+def watch_the_directory(_reader: Reader, screen: Terminal) -> None:
+    """Wait until the directory is watched."""
     screen.expect("Watches established")
 
 
@@ -265,7 +268,7 @@ def wait_for_the_boot(reader: Reader, _screen: Terminal) -> None:
     """All nodes come back."""
     wait_until(lambda: not reader.cluster.sees_all(1, 2, 3), "they have left")
     reader.leave_nodes()
-    wait_until(lambda: reader.cluster.sees_all(1, 2, 3), "all are up again", within_s=120)
+    wait_until(lambda: reader.cluster.sees_all(1, 2, 3), "all are up again", timeout_s=120)
 
 
 def look_around(_reader: Reader, screen: Terminal) -> None:
@@ -285,7 +288,7 @@ PLAYS: dict[str, Callable[[Reader, Terminal], None]] = {
     "./dbdemo alphabet": move_the_demo,
     "restart /root/dbdemo.saved": end_the_demo,
     "ssi logs -f": watch_logs,
-    "mkdir /srv/in; inotifywait -m -e close_write /srv/in": watch_the_folder,
+    "mkdir /srv/in; inotifywait -m -e close_write /srv/in": watch_the_directory,
     "echo job >/srv/in/1": hear_of_the_job,
     "tail -F /cluster/node*/var/log/cluster/syslog": watch_syslogs,
     "ssi clean --kept 10001": forget_the_root,
@@ -294,15 +297,16 @@ PLAYS: dict[str, Callable[[Reader, Terminal], None]] = {
 """What a reader does while a command runs."""
 
 
-INSTALLED = {"Hearing of changed files": "inotify-tools"}
+INSTALLED = {"files: Watching for changed files": "inotify-tools"}
 """What the text of a section has installed, by commands that are not in a line of their own."""
 
 
 def read_sections() -> dict[str, list[Step]]:
-    """Return the steps of the page by their sections."""
+    """Return the steps of the pages by their sections."""
     sections: dict[str, list[Step]] = {}
-    for step in read_steps(PAGE):
-        sections.setdefault(step.section, []).append(step)
+    for page in PAGES:
+        for step in read_steps(page):
+            sections.setdefault(f"{page.stem}: {step.section}", []).append(step)
     return sections
 
 
@@ -318,8 +322,8 @@ def reading(person: Person, images: Images, name: str) -> Iterator[Reader]:
     home = person.home / name
     ssi = Ssi(Person(home, person.top, person.uid), images)
     make_home(ssi.person)
-    for folder in ("my", "project"):
-        (home / folder).mkdir()
+    for directory in ("my", "project"):
+        (home / directory).mkdir()
     shutil.copy(ssi.images.kernel, home / "my/linux")
     shutil.copy(ssi.images.ramdisk, home / "my/initrd.img")
     (home / ".ssiuml").mkdir()
@@ -343,12 +347,12 @@ def reader(person: Person, images: Images) -> Iterator[Reader]:
 
 
 @pytest.mark.slow
-def test_everyday_tasks_work_as_printed(person: Person, images: Images) -> None:
-    with reading(person, images, "everyday") as reader:
+def test_software_runs_as_printed(person: Person, images: Images) -> None:
+    with reading(person, images, "software") as reader:
         (reader.ssi.person.home / "project/Makefile").write_text("done:\n\ttouch done\n")
         reader.has_new_root = True
         reader.type(Step("", 0, HOST, "cd"))
-        *steps, stop = read_steps(TOP / "docs/everyday.md")
+        *steps, stop = read_steps(SOFTWARE)
         for step in steps:
             if step.command == "apt-get update":
                 install_packages(reader.cluster)  # for this machine's proxy settings
@@ -359,7 +363,7 @@ def test_everyday_tasks_work_as_printed(person: Person, images: Images) -> None:
         reader.type(stop)
 
 
-@pytest.mark.parametrize("section", SECTIONS)
+@pytest.mark.parametrize("section", [name for name in SECTIONS if name != STOPPING])
 def test_commands_work_as_printed(reader: Reader, section: str) -> None:
     if section in INSTALLED:
         # From where this machine has its packages.
@@ -372,6 +376,7 @@ def test_commands_work_as_printed(reader: Reader, section: str) -> None:
         reader.type(Step(section, 0, HOST, "cd"))
 
 
-def test_what_is_not_typed_here_is_on_the_page() -> None:
-    commands = {step.command for steps in SECTIONS.values() for step in steps}
-    assert commands >= {*ELSEWHERE, *PLAYS}
+def test_the_special_cases_are_on_the_pages() -> None:
+    commands = {step.command for name in SECTIONS if name != STOPPING for step in SECTIONS[name]}
+    assert commands >= {*ELSEWHERE, *PLAYS, PANIC, *(step.command for step in SECTIONS[STOPPING])}
+    assert SECTIONS.keys() >= {SETTING_UP, *INSTALLED}

@@ -58,7 +58,7 @@ def write(cluster: Cluster, path: str, text: str) -> None:
 
 
 def pending(cluster: Cluster) -> bool:
-    """Tell whether a node is not in the state in which it stays."""
+    """Return whether a node is not in the state in which it stays."""
     states = cluster.run(max(cluster.nodes()), "cluster", "-v").split()
     return "UCLEANUP" in states or "KCLEANUP" in states
 

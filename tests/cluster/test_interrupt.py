@@ -38,7 +38,7 @@ class Starting:
 
     @property
     def runtime(self) -> Path:
-        """The run-time folder."""
+        """The run-time directory."""
         return next(self._runtimes.glob(f"{NUMBER}-*"), self._runtimes / "none")
 
     def phase(self) -> int:
@@ -69,7 +69,7 @@ class Starting:
 
 MOMENTS: dict[str, Callable[[Starting], object]] = {
     "at once": lambda _: True,
-    "folder": lambda s: s.state.exists(),
+    "directory": lambda s: s.state.exists(),
     "copying": lambda s: list(s.state.glob("root.img*")),
     "copied": lambda s: (s.state / "root.img").exists(),
     "described": lambda s: (s.state / "cluster.json").exists(),

@@ -236,7 +236,7 @@ def test_undo_of_other_nodes_processes(trio: Cluster, key: int) -> None:
 
 
 def three_first(three: object, home: object) -> bool:
-    """Tell whether `three` has got the lock, rather than `home`."""
+    """Return whether `three` has got the lock, rather than `home`."""
     wait_until(lambda: three.is_done or home.is_done, "one has it")  # type: ignore[attr-defined]
     return bool(three.is_done)  # type: ignore[attr-defined]
 

@@ -13,8 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from ssi.host import native
-from ssi.host.build import cpio
+from ssi.host.build import cpio, native
 from ssi.host.build.source import PATCHES
 from support.clusters import Cluster, Images, Ssi, started
 from support.power import crash_after
@@ -25,7 +24,7 @@ ALONE = (
     "uml-line-throttle", "uml-map-count", "uml-fork-refused", "uml-user-time", "fifo-nowait",
 )  # fmt: skip
 ON_GFS2 = (
-    "gfs2-read-folder",
+    "gfs2-read-directory",
     "gfs2-fsync-flush",
     "gfs2-flock-signals",
     "dlm-plock-restart",
@@ -33,26 +32,26 @@ ON_GFS2 = (
 )
 
 
-def compile_case(name: str, folder: Path) -> bytes:
-    native.compile_program(CASES / f"{name}.c", folder / name, ["-static"])
-    return (folder / name).read_bytes()
+def compile_case(name: str, directory: Path) -> bytes:
+    native.compile_program(CASES / f"{name}.c", directory / name, ["-static"])
+    return (directory / name).read_bytes()
 
 
-def install_case(cluster: Cluster, name: str, folder: Path) -> str:
-    program = compile_case(name, folder)
+def install_case(cluster: Cluster, name: str, directory: Path) -> str:
+    program = compile_case(name, directory)
     cluster.run(1, "sh", "-c", 'cat >"$0" && chmod 755 "$0"', name, given=program)
     return f"./{name}"
 
 
 @contextlib.contextmanager
-def booted(kernel: Path, init: bytes, folder: Path) -> Iterator[subprocess.Popen[bytes]]:
+def booted(kernel: Path, init: bytes, directory: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Run a kernel with one program; the console is on the standard streams."""
-    with (folder / "initrd").open("wb") as file:
+    with (directory / "initrd").open("wb") as file:
         cpio.write_archive([cpio.make_file("init", lambda: init, executable=True)], file)
-    words = ["initrd=initrd", f"uml_dir={folder}", "con=null", "con0=fd:0,fd:1", "seccomp=on"]
+    words = ["initrd=initrd", f"uml_dir={directory}", "con=null", "con0=fd:0,fd:1", "seccomp=on"]
     # uml-fork-refused needs the limit.
     with subprocess.Popen(
-        ["prlimit", "--nofile=64", kernel, *words, "quiet"], cwd=folder, stdin=subprocess.PIPE,
+        ["prlimit", "--nofile=64", kernel, *words, "quiet"], cwd=directory, stdin=subprocess.PIPE,
         stdout=subprocess.PIPE, bufsize=0, start_new_session=True,
     ) as process:  # fmt: skip
         try:
@@ -92,6 +91,17 @@ def test_two_nodes_append(duo: Cluster, tmp_path: Path) -> None:
     program = install_case(duo, "gfs2-append-at-end", tmp_path)
     with ThreadPoolExecutor() as pool:
         assert list(pool.map(duo.run, (1, 2), [program] * 2, "ab")) == ["ok\n"] * 2
+
+
+def test_interrupted_flocks_over_a_slow_network(duo: Cluster, tmp_path: Path) -> None:
+    program = install_case(duo, "dlm-stale-cancel", tmp_path)
+    duo.ssi("net", "-c", str(duo.number), "delay", "all", "3ms±3ms")
+    try:
+        with ThreadPoolExecutor() as pool:
+            assert list(pool.map(duo.run, (1, 2), [program] * 2)) == ["ok\n"] * 2
+    finally:
+        duo.ssi("net", "-c", str(duo.number), "heal")
+    assert "remwait" not in duo.run(1, "dmesg") + duo.run(2, "dmesg")
 
 
 def test_data_in_a_mapped_hole_survives_a_crash(duo: Cluster, tmp_path: Path) -> None:

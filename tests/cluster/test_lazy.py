@@ -63,7 +63,7 @@ def read_all(process: subprocess.Popen[bytes]) -> list[str]:
 
 
 def is_missing(cluster: Cluster, node: int, pid: str) -> bool:
-    """Tell whether some of the process's memory has not arrived yet."""
+    """Return whether some of the process's memory has not arrived yet."""
     words = ("grep", "-q", "^VmFlags.* um", f"/proc/{pid}/smaps")
     return cluster.try_run(node, *words).status == 0
 

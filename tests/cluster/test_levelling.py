@@ -45,7 +45,8 @@ def is_filled():
     total, available, swap, unused = (
         int(sizes[name]) for name in ("MemTotal", "MemAvailable", "SwapTotal", "SwapFree")
     )
-    return available - (swap - unused) < total * 0.08
+    # This program's own end gives 3 % back, and the leveller acts below 10 %.
+    return available - (swap - unused) < total * 0.05
 
 pids = []
 while not is_filled():

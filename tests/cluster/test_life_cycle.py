@@ -14,7 +14,7 @@ from support.families import Parent, move
 pytestmark = pytest.mark.reuses
 
 STOPPED, CONTINUED = signal.SIGSTOP << 8 | 0x7F, 0xFFFF
-WITHIN_S = 60
+TIMEOUT_S = 60
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def parent(trio: Cluster) -> Iterator[Parent]:
 
 def python(cluster: Cluster, script: str, *args: str) -> list[str]:
     """Return the words that a script prints on node 1."""
-    done = cluster.try_run(1, "python3", "-c", script, *args, within_s=WITHIN_S)
+    done = cluster.try_run(1, "python3", "-c", script, *args, timeout_s=TIMEOUT_S)
     assert (done.status, done.err) == (0, "")
     return done.out.split()
 
@@ -88,7 +88,7 @@ print(count)
 
 
 def test_a_child_that_is_continued_at_home_stops_again(trio: Cluster) -> None:
-    """Twenty waits of ssid for the ghost's stop would take longer than WITHIN_S."""
+    """Twenty waits of ssid for the ghost's stop would take longer than TIMEOUT_S."""
     assert python(trio, CONTINUED_AT_HOME) == ["20"]
 
 
@@ -170,7 +170,7 @@ def test_the_end_of_an_orphan_that_has_replaced_its_stand_in(trio: Cluster) -> N
 def leave_member(cluster: Cluster, script: str) -> str:
     """Run `script` as a group's leader, which leaves a sleep on node 2; return the group."""
     job = f'set -m; {script} & group=$!; wait $group; echo "$group"'
-    group = cluster.try_run(1, "bash", "-c", job, within_s=WITHIN_S).out.strip()
+    group = cluster.try_run(1, "bash", "-c", job, timeout_s=TIMEOUT_S).out.strip()
     where = f"where_pid $(pgrep -g {group})"
     wait_until(lambda: cluster.try_run(1, "sh", "-c", where).out == "2\n", "node2 has the member")
     return group

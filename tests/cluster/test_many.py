@@ -86,7 +86,7 @@ def test_two_hundred_commands_a_minute_for_ten_minutes(trio: Cluster) -> None:
     assert len(trio.run(1, "python3", "-c", PACED, "30").splitlines()) == 1
     settle(trio, dict.fromkeys((1, 2, 3), 1000))
     before = {node: count(trio, node)[-1] for node in (1, 2, 3)}
-    done = trio.try_run(1, "python3", "-c", PACED, "2000", within_s=1200)
+    done = trio.try_run(1, "python3", "-c", PACED, "2000", timeout_s=1200)
     assert done.status == 0
     assert len(done.out.splitlines()) == 1, done
     settle(trio, before, more=0)
@@ -128,7 +128,7 @@ def test_a_bomb_of_commands_elsewhere(trio: Cluster) -> None:
         "bomb 5"
     )
     trio.try_run(
-        1, "setpriv", "--reuid", "1001", "--clear-groups", "bash", "-c", bomb, within_s=300
+        1, "setpriv", "--reuid", "1001", "--clear-groups", "bash", "-c", bomb, timeout_s=300
     )
     assert trio.run(1, "onnode", "2", "hostname") == "node2\n"
     settle(trio, before)

@@ -275,7 +275,7 @@ def test_the_node_of_the_other_end_dies(trio: Cluster) -> None:
     trio.crash(1)
     wait_until(
         lambda: len(trio.try_run(3, "cat", OVER).out.split()) == len(KINDS), "they hear",
-        within_s=120,
+        timeout_s=120,
     )  # fmt: skip
     # As in one kernel the end is a reset if something was still to be read there.
     ends = set(trio.run(3, "cat", OVER).split())

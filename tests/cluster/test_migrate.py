@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ssi.host.paths import TOP
-from ssi.node.migration import criu
+from ssi.node.migration.criu import criu
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
 from support.marks import slowly
 from support.programs import install
@@ -99,12 +99,46 @@ def test_what_comes_along(trio: Cluster, ways: tuple[int, ...]) -> None:
         assert process.stdout
         pid, ready = process.stdout.readline().decode().split()
         assert ready == "ready"
-        for node in ways:
-            trio.run(3, "migrate", str(node), pid)
-        trio.run(3, "kill", "-USR1", pid)
+        try:
+            for node in ways:
+                trio.run(3, "migrate", str(node), pid)
+        finally:
+            trio.run(3, "kill", "-USR1", pid)
         said = process.stdout.read().decode().splitlines()
         assert [line for line in said if not line.endswith(" ok")] == [f"on node{ways[-1]}"]
         assert len(said) > 15
+
+
+DELETED_FILE = """
+import ctypes, os, signal, struct, sys, time
+libc = ctypes.CDLL(None)
+if len(sys.argv) == 1:
+    fd = os.open("/root/deleted", os.O_CREAT | os.O_RDWR)
+    os.unlink("/root/deleted")
+    handle = ctypes.create_string_buffer(struct.pack("Ii", 16, 0), 24)
+    assert not libc.name_to_handle_at(fd, b"", handle, ctypes.byref(ctypes.c_int()), 0x1000)
+    print(os.getpid(), handle.raw[8:].hex(), flush=True)
+    signal.pause()
+root, handle = os.open("/", os.O_RDONLY), struct.pack("Ii", 16, 12) + bytes.fromhex(sys.argv[1])
+os.close(libc.open_by_handle_at(root, handle, os.O_RDONLY))
+print(os.getpid(), flush=True)
+while True:
+    fd = libc.open_by_handle_at(root, handle, os.O_RDONLY)
+    time.sleep(0.5)  # a move waits for the end of a try, but has no place in the lock's queue
+    libc.close(fd)
+"""
+
+
+def test_a_deleted_file_moves_while_another_node_tries_to_free_it(trio: Cluster) -> None:
+    """GFS2 tries that on each node that has closed the file, also some seconds after a move."""
+    with trio.start_python(1, DELETED_FILE) as holder:
+        pid, handle = holder.stdout.readline().decode().split()
+        with trio.start_python(3, DELETED_FILE, handle) as closer:
+            other = closer.stdout.readline().decode().split()
+            moves = [trio.try_run(1, "migrate", node, pid).err for node in "21" * 2]
+            trio.run(1, "kill", "-9", *other, pid)
+    assert other
+    assert moves == [""] * 4
 
 
 def test_there_and_home_at_once(trio: Cluster) -> None:
@@ -194,7 +228,7 @@ def test_a_command_of_onnode_moves_with_its_files(trio: Cluster) -> None:
     assert trio.run(1, "bash", "-c", script).split() == ["1", "word", "word"]
 
 
-def test_a_removed_folder_is_still_where_it_works(trio: Cluster) -> None:
+def test_a_removed_directory_is_still_where_it_works(trio: Cluster) -> None:
     script = (
         "mkdir /root/gone; cd /root/gone; rmdir /root/gone; sleep 1000 & "
         "migrate 2 $! && jobs && migrate 1 $! && jobs; kill $!; wait $!; echo $?"
@@ -203,10 +237,10 @@ def test_a_removed_folder_is_still_where_it_works(trio: Cluster) -> None:
     assert [word for word in words if word in {"Running", "143"}] == ["Running", "Running", "143"]
 
 
-# Has files open; prints their contents on request, and is in another folder by then.
+# Has files open; prints their contents on request, and is in another directory by then.
 RENAMED = """\
 import os, signal, sys
-os.makedirs("/root/renamed/folder")
+os.makedirs("/root/renamed/directory")
 files = {name: open(f"/root/renamed/{name}", "a+") for name in sys.argv[1:]}
 for name, file in files.items():
     print(name, "before", file=file, flush=True)
@@ -217,12 +251,12 @@ while signal.sigwait([signal.SIGUSR1]):
         print("on", os.uname().nodename, file=file, flush=True)
         file.seek(0)
         print(*file.read().split(), flush=True)
-    os.chdir("/root/renamed/folder")
+    os.chdir("/root/renamed/directory")
 """
 ELSEWHERE = """\
 cd /root/renamed && rm removed && mv renamed renamed.1 && echo new >other && mv other replaced
 """
-A_FOLDER = "a folder that another node has renamed: /root/renamed/folder"
+A_DIRECTORY = "a directory that another node has renamed: /root/renamed/directory"
 
 
 def test_what_it_has_open_is_removed_and_renamed_on_another_node(trio: Cluster) -> None:
@@ -241,9 +275,9 @@ def test_what_it_has_open_is_removed_and_renamed_on_another_node(trio: Cluster) 
             for name in names:
                 said = process.stdout.readline().decode()
                 assert said == f"{name} before {' '.join(moved)}\n"
-        trio.run(2, "mv", "/root/renamed/folder", "/root/renamed/other")
+        trio.run(2, "mv", "/root/renamed/directory", "/root/renamed/other")
         checked = trio.try_run(3, "migrate", "--check", pid)
-        assert checked.out == f"{pid}: its working directory is {A_FOLDER}\n"
+        assert checked.out == f"{pid}: its working directory is {A_DIRECTORY}\n"
         trio.run(3, "kill", pid)
     assert "on node3 on node2 on node1" in " ".join(
         trio.run(2, "cat", "/root/renamed/renamed.1").split()

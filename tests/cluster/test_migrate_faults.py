@@ -124,7 +124,7 @@ def read_moves(cluster: Cluster) -> list[str]:
 
 
 def has_ended(said: Sequence[str]) -> bool:
-    """Tell whether PROGRAM's output is complete."""
+    """Return whether PROGRAM's output is complete."""
     return any(line.startswith(("killed -9", "Traceback")) for line in said)
 
 
@@ -174,7 +174,7 @@ def check_moves(trio: Cluster, kind: str, *words: str) -> None:
 
 def check_cases(trio: Cluster, cases: list[Case], *words: str) -> None:
     start_moves(trio, *words, orders=[case.order for case in cases])
-    wait_until(lambda: has_ended(read_moves(trio)), "all is done", within_s=800)
+    wait_until(lambda: has_ended(read_moves(trio)), "all is done", timeout_s=800)
     said = read_moves(trio)
     # pytest would show only the first lines.
     assert len(said) == len(cases) + 1, "\n".join(said[-20:])
@@ -208,7 +208,7 @@ def test_many_moves_of_several_at_once(trio: Cluster) -> None:
         trio.add(node)
         lost += 1
         with contextlib.suppress(AssertionError):
-            wait_until(lambda: has_ended(read_moves(trio)), "some time", within_s=EVERY_S)
+            wait_until(lambda: has_ended(read_moves(trio)), "some time", timeout_s=EVERY_S)
     *wrong, last = read_moves(trio)
     assert not wrong
     logger.info("%s of %d have moved, ended; node lost %d times", last, MANY, lost)

@@ -92,7 +92,7 @@ def test_a_half_with_bad_blocks_is_whole_only_after_a_copy(ssi):
         wait_until(lambda: not is_whole(), "node2's half is missing")
         spoil(half, 8)  # gfs2 leaves the first 64 KiB alone
         pair.add(2)
-        wait_until(is_whole, "node2's half has caught up", within_s=500)
+        wait_until(is_whole, "node2's half has caught up", timeout_s=500)
         with half.open("rb") as file:
             assert b"old" not in file.read(8192)
         assert count_lists(pair, 1) == (2, 0)

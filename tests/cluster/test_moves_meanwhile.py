@@ -59,3 +59,38 @@ def test_a_threaded_process_is_killed_during_its_dump(trio, caller):
 @pytest.mark.slow
 def test_many_threads_are_killed_while_criu_releases_them(trio):
     assert trio.python(1, PROGRAM, "killed_at_arrival") == "moved\nhas ended\n"
+
+
+COUNTS_SIGNALS = """
+import os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN, signal.SIGRTMAX - 1])
+print(os.getpid(), flush=True)
+signal.sigwait([signal.SIGRTMAX - 1])
+print(sum(1 for _ in iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), None)))
+"""
+
+SIGNALS_DURING_MOVES = """
+import os, signal, subprocess, sys, time
+pid, sent = int(sys.argv[1]), 0
+for node in "321":
+    with subprocess.Popen(["migrate", node, str(pid)]) as move:
+        while move.poll() is None:
+            os.kill(-pid if sys.argv[2] == "group" else pid, signal.SIGRTMIN)
+            sent += 1
+            time.sleep(0.1)
+    assert move.returncode == 0
+os.kill(pid, signal.SIGRTMAX - 1)
+print(sent)
+"""
+
+
+@pytest.mark.parametrize(("sender", "receiver"), [(1, "process"), (2, "process"), (3, "group")])
+def test_a_moving_body_gets_each_signal(trio, sender, receiver):
+    with trio.start(1, "setsid", "-w", "onnode", "2", "python3", "-c", COUNTS_SIGNALS) as counter:
+        pid = counter.stdout.readline().decode().strip()
+        try:
+            sent = trio.python(sender, SIGNALS_DURING_MOVES, pid, receiver)
+        except BaseException:
+            trio.try_run(1, "kill", "-9", pid)
+            raise
+        assert counter.stdout.read().decode() == sent

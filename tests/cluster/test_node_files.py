@@ -95,10 +95,10 @@ def test_logs_of_all_daemons_are_on_the_root(trio: Cluster) -> None:
 
 LIST = """
 import os, stat, sys
-for folder, folders, names in os.walk(sys.argv[1]):
-    folders[:] = [name for name in folders if name not in ("pts", "shm")]
+for directory, directories, names in os.walk(sys.argv[1]):
+    directories[:] = [name for name in directories if name not in ("pts", "shm")]
     for name in names:
-        path = os.path.join(folder, name)
+        path = os.path.join(directory, name)
         status = os.lstat(path)
         link = os.readlink(path) if stat.S_ISLNK(status.st_mode) else ""
         print(os.path.relpath(path, sys.argv[1]), oct(status.st_mode), status.st_uid, status.st_gid,
@@ -106,13 +106,13 @@ for folder, folders, names in os.walk(sys.argv[1]):
 """
 
 
-def list_devices(cluster: Cluster, node: int, folder: str) -> list[str]:
-    """Return the entries that `node` sees in `folder`: names, kinds, modes, owners.
+def list_devices(cluster: Cluster, node: int, directory: str) -> list[str]:
+    """Return the entries that `node` sees in `directory`: names, kinds, modes, owners.
 
     Not the console: its login has changed it since. Not the numbers: GFS2 gives 0 for them on nodes
     that did not make the file.
     """
-    lines = cluster.python(node, LIST, folder).splitlines()
+    lines = cluster.python(node, LIST, directory).splitlines()
     return sorted(line for line in lines if not line.startswith("tty0 "))
 
 
@@ -142,7 +142,7 @@ def test_links_of_devices(trio: Cluster) -> None:
 
 
 def has_login(cluster: Cluster, node: int) -> bool:
-    """Tell whether a login waits on the node's console."""
+    """Return whether a login waits on the node's console."""
     return "LOGIN" in cluster.run(node, "who", "-l", "/run/utmp")
 
 

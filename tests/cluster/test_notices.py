@@ -15,7 +15,7 @@ from support.packages import install_packages
 pytestmark = [pytest.mark.reuses, pytest.mark.timeout(240)]
 
 PROGRAM = (TOP / "tests/programs/watcher.py").read_text()
-FOLDER = "/root/notices"
+DIRECTORY = "/root/notices"
 
 CHANGES = 0xFCE
 """All events but those of reading."""
@@ -62,24 +62,25 @@ while number < 200:
 print("took", number)
 """
 
-FOLDERS = 200
+DIRECTORIES = 200
 
-# Writes to a file in each folder that it is told of; the files are open, so that it takes no time.
+# Writes to a file in each directory that it is told of; the files are open, so that it takes no
+# time.
 WRITE_WHEN_TOLD = f"""\
 import os, socket
 os.chdir("/root/notices")
-for folder in range({FOLDERS}):
-    os.mkdir(str(folder))
-files = [open(f"{{folder}}/file", "wb", 0) for folder in range({FOLDERS})]
+for directory in range({DIRECTORIES}):
+    os.mkdir(str(directory))
+files = [open(f"{{directory}}/file", "wb", 0) for directory in range({DIRECTORIES})]
 for file in files:
     file.write(b"old")
 server = socket.create_server(("", 3344))
 print("ready", flush=True)
-for folder in server.accept()[0].makefile():
-    files[int(folder)].write(b"new")
+for directory in server.accept()[0].makefile():
+    files[int(directory)].write(b"new")
 """
 
-# Tells of each folder as soon as it is watched.
+# Tells of each directory as soon as it is watched.
 WATCH_AND_TELL = f"""\
 import ctypes, os, socket, struct
 libc = ctypes.CDLL(None)
@@ -87,10 +88,10 @@ os.chdir("/root/notices")
 line = socket.create_connection(("192.168.50.2", 3344))
 line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 watcher, heard = libc.inotify_init1(0), set()
-for folder in range({FOLDERS}):
-    assert libc.inotify_add_watch(watcher, str(folder).encode(), 0x2) > 0
-    line.sendall(b"%d\\n" % folder)
-while len(heard) < {FOLDERS}:
+for directory in range({DIRECTORIES}):
+    assert libc.inotify_add_watch(watcher, str(directory).encode(), 0x2) > 0
+    line.sendall(b"%d\\n" % directory)
+while len(heard) < {DIRECTORIES}:
     read = os.read(watcher, 65536)
     while read:
         which, _, _, length = struct.unpack_from("iIII", read)
@@ -143,17 +144,17 @@ class Watcher:
 
 
 @pytest.fixture(autouse=True)
-def _folder(trio: Cluster) -> Iterator[None]:
-    trio.run(1, "mkdir", "-p", f"{FOLDER}/inner")
+def _directory(trio: Cluster) -> Iterator[None]:
+    trio.run(1, "mkdir", "-p", f"{DIRECTORY}/inner")
     yield
-    trio.run(1, "rm", "-r", FOLDER)
+    trio.run(1, "rm", "-r", DIRECTORY)
 
 
 def test_hears_what_a_watcher_there_hears(trio: Cluster) -> None:
-    watchers = [Watcher(trio, node, CHANGES, FOLDER, f"{FOLDER}/inner") for node in (1, 2, 3)]
+    watchers = [Watcher(trio, node, CHANGES, DIRECTORY, f"{DIRECTORY}/inner") for node in (1, 2, 3)]
     trio.run(2, "sh", "-c", DEEDS)
     far, near, other = (watcher.hear_until("end") for watcher in watchers)
-    assert near[0] == f"{FOLDER} CREATE file 0"
+    assert near[0] == f"{DIRECTORY} CREATE file 0"
     assert far == near
     assert other == near
 
@@ -170,19 +171,19 @@ def test_a_watch_holds_when_it_is_set(trio: Cluster) -> None:
     writer = trio.start_python(2, WRITE_WHEN_TOLD)
     assert writer.stdout
     assert writer.stdout.readline() == b"ready\n"
-    assert trio.python(1, WATCH_AND_TELL) == f"heard {FOLDERS}\n"
+    assert trio.python(1, WATCH_AND_TELL) == f"heard {DIRECTORIES}\n"
     assert writer.wait() == 0
 
 
 def test_a_removed_file_ends_its_watch(trio: Cluster) -> None:
-    trio.run(1, "touch", f"{FOLDER}/file")
-    watcher = Watcher(trio, 1, CHANGES, f"{FOLDER}/file", f"{FOLDER}/inner")
-    trio.run(2, "sh", "-c", f"rm {FOLDER}/file; rmdir {FOLDER}/inner")
+    trio.run(1, "touch", f"{DIRECTORY}/file")
+    watcher = Watcher(trio, 1, CHANGES, f"{DIRECTORY}/file", f"{DIRECTORY}/inner")
+    trio.run(2, "sh", "-c", f"rm {DIRECTORY}/file; rmdir {DIRECTORY}/inner")
     heard = [watcher.hear() for _ in range(5)]
     assert sorted(heard) == sorted([
-        f"{FOLDER}/file ATTRIB - 0",
-        f"{FOLDER}/file DELETE_SELF - 0", f"{FOLDER}/file IGNORED - 0",
-        f"{FOLDER}/inner DELETE_SELF - 0", f"{FOLDER}/inner IGNORED - 0",
+        f"{DIRECTORY}/file ATTRIB - 0",
+        f"{DIRECTORY}/file DELETE_SELF - 0", f"{DIRECTORY}/file IGNORED - 0",
+        f"{DIRECTORY}/inner DELETE_SELF - 0", f"{DIRECTORY}/inner IGNORED - 0",
     ])  # fmt: skip
 
 
@@ -195,10 +196,10 @@ def test_daemons_that_are_killed_lose_nothing(trio: Cluster) -> None:
     kill_daemon(trio, 2)
     # The command that started the writer is lost with the daemon; the writer goes on.
     writer.communicate()
-    wait_until(lambda: not trio.run(1, "ls", f"{FOLDER}/inner"), "all files are taken")
+    wait_until(lambda: not trio.run(1, "ls", f"{DIRECTORY}/inner"), "all files are taken")
 
 
-@pytest.mark.slow  # the HOWTO has inotifywait, too
+@pytest.mark.slow  # the guide has inotifywait, too
 def test_programs_of_debian(trio: Cluster) -> None:
     install_packages(trio, "inotify-tools", "entr")
     assert trio.run(1, "bash", "-c", PROGRAMS) == "job\n"
@@ -206,7 +207,7 @@ def test_programs_of_debian(trio: Cluster) -> None:
 
 @pytest.mark.slow
 def test_who_cannot_keep_up_is_told(trio: Cluster) -> None:
-    watcher = Watcher(trio, 1, OPEN | CLOSE_NOWRITE, FOLDER)
+    watcher = Watcher(trio, 1, OPEN | CLOSE_NOWRITE, DIRECTORY)
     stopped = stop_daemon(trio, 1, 5)
     trio.python(2, OPEN_AND_CLOSE)
     heard = watcher.hear_until("Q_OVERFLOW")
@@ -215,18 +216,18 @@ def test_who_cannot_keep_up_is_told(trio: Cluster) -> None:
 
 
 def test_who_watches_moves(trio: Cluster) -> None:
-    watcher = Watcher(trio, 1, CREATE, FOLDER)
+    watcher = Watcher(trio, 1, CREATE, DIRECTORY)
     trio.run(1, "migrate", "3", watcher.pid)
     for node in (1, 2, 3):
-        trio.run(node, "touch", f"{FOLDER}/{node}")
+        trio.run(node, "touch", f"{DIRECTORY}/{node}")
         assert watcher.hear().split()[1:3] == ["CREATE", str(node)]
 
 
 def test_nodes_come_and_go(trio: Cluster) -> None:
-    watchers = [Watcher(trio, node, CREATE, FOLDER) for node in (1, 3)]
+    watchers = [Watcher(trio, node, CREATE, DIRECTORY) for node in (1, 3)]
     trio.crash(3)
     assert watchers[0].hear() == "- Q_OVERFLOW - 0"
-    trio.run(2, "touch", f"{FOLDER}/two")
+    trio.run(2, "touch", f"{DIRECTORY}/two")
     trio.add(3)
-    trio.run(3, "touch", f"{FOLDER}/three")
+    trio.run(3, "touch", f"{DIRECTORY}/three")
     assert [watchers[0].hear().split()[2] for _ in "12"] == ["two", "three"]

@@ -131,7 +131,8 @@ def test_it_runs_as_the_caller(trio: Cluster) -> None:
 
 
 def test_what_the_caller_gives_has_his_rights_only(trio: Cluster) -> None:
-    # The user's PATH and preloaded library affect only the command, and closed folders stay closed.
+    # The user's PATH and preloaded library affect only the command, and closed directories stay
+    # closed.
     trio.run(1, *as_user("mkdir -p ~/bin; printf '#!/bin/sh\\nid -u\\n' >~/bin/python3"))
     trio.run(
         1, *as_user("cd; cp bin/python3 bin/nsenter; cp bin/python3 bin/id-of; chmod +x bin/*")
@@ -142,7 +143,7 @@ def test_what_the_caller_gives_has_his_rights_only(trio: Cluster) -> None:
     preloaded = trio.try_run(1, *as_user("cd; LD_PRELOAD=/nowhere/x.so onall -n 2 true"))
     assert preloaded.err.count("node2: ERROR: ld.so") == 1
     trio.run(1, "install", "-d", "-m", "700", "/root/closed/open")
-    # The caller has entered the folder with other rights, as a shell may have.
+    # The caller has entered the directory with other rights, as a shell may have.
     inside = trio.try_run(
         1, "sh", "-c", f"cd /root/closed/open && exec runuser -u {USER} -- onall -n 2 pwd"
     )
@@ -221,7 +222,7 @@ def test_who_is_killed_takes_his_commands_along(trio: Cluster) -> None:
     wait_here(process, 1, 2, 3)
     trio.run(1, "pkill", "-KILL", "-x", "onall")
     process.wait(timeout=30)
-    wait_until(lambda: not sleepers(trio), "all have ended", within_s=15)
+    wait_until(lambda: not sleepers(trio), "all have ended", timeout_s=15)
 
 
 @pytest.mark.slow

@@ -294,7 +294,7 @@ def test_a_stand_in_that_does_not_end_holds_nobody_up(trio: Cluster) -> None:
     wait_until(lambda: trio.run(2, "where_pid", child) == "2\n", "it runs")
     assert run_in_ramdisk(trio, 2, f"kill -STOP {parent}").status == 0
     shell.communicate(b"\n")
-    assert trio.try_run(1, "onnode", "2", "hostname", within_s=30).out == "node2\n"
+    assert trio.try_run(1, "onnode", "2", "hostname", timeout_s=30).out == "node2\n"
     wait_until(lambda: trio.run(2, "ps", "-o", "ppid=", "-p", child).split() == ["1"], "an orphan")
     trio.run(1, "kill", child)
 
@@ -372,6 +372,18 @@ def test_a_lost_node_takes_its_bodies_along(own: Cluster) -> None:
     assert said.endswith("status 137\n")
     assert process.wait() == 0
     assert list_left(own, 1) == NOTHING_LEFT
+
+
+def test_a_command_has_started_although_its_node_died_while_ssid_was_away(own: Cluster) -> None:
+    """The leveller runs a program at home if the program has not started elsewhere."""
+    script = "onnode 2 sh -c 'echo up; exec sleep 1000' >/var/tmp/up 2>&1; echo $? >/var/tmp/status"
+    own.run(1, "sh", "-c", 'setsid bash -c "$0" >/dev/null 2>&1 </dev/null &', script)
+    wait_until(lambda: own.try_run(3, "cat", "/var/tmp/up").out == "up\n", "the body runs")
+    with stop_daemon(own, 1, 8, then="KILL"):
+        wait_until(lambda: not answers(own, 1), "ssid has stopped")
+        own.crash(2)
+    wait_until(lambda: own.try_run(3, "cat", "/var/tmp/status").out, "the ghost has ended")
+    assert own.run(3, "cat", "/var/tmp/status") == "137\n"
 
 
 def test_a_body_outlives_its_home_and_keeps_its_pid(own: Cluster) -> None:

@@ -39,6 +39,12 @@ def shell(shells: dict[int, Terminal]) -> Terminal:
     return shells[1]
 
 
+def test_a_moved_process_without_descriptors_may_close_its_terminal(shell: Terminal) -> None:
+    script = "migrate 2 $$; echo moved >/dev/tty; sleep 2; exit 7"
+    said = shell.run(f"sh -c '{script}' </etc/passwd >/tmp/out 2>&1; echo $?; rm /tmp/out")
+    assert said.split() == ["moved", "7"]
+
+
 def test_the_demo_of_2002(shells: dict[int, Terminal]) -> None:
     one, two, three = shells.values()
     one.type("onnode 2 vi /tmp/newfile\r")

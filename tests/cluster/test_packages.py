@@ -19,9 +19,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("packages")
-    subprocess.run(["make", "-C", TOP, "package", f"DIST={folder}"], check=True)
-    return folder
+    directory = tmp_path_factory.mktemp("packages")
+    subprocess.run(["make", "-C", TOP, "package", f"DIST={directory}"], check=True)
+    return directory
 
 
 class Stranger(Person):
@@ -62,7 +62,7 @@ def start_two(stranger: Person, images: Images) -> str:
     assert (stranger.top / "share/man/man1/ssi-start.1").exists()
     ssi = Ssi(stranger, images)
     assert "web" in ssi("--help")
-    begun = ssi.try_("start", "2", "--token", "4000", within_s=1000)
+    begun = ssi.try_("start", "2", "--token", "4000", timeout_s=1000)
     assert begun.status == 0, begun.err
     try:
         assert ssi("exec", "1", "--", "onnode", "2", "hostname") == "node2\n"

@@ -362,7 +362,7 @@ def test_a_node_dies(trio: Cluster, script: str, dies: int, file: str, lasts: st
     trio.run(1, "sh", "-c", f"cd /; setsid python3 /root/dies.py </dev/null >{SAID} 2>&1 &")
     wait_until(lambda: "away" in trio.try_run(3, "cat", SAID).out, "it is away")
     trio.crash(dies)
-    wait_until(lambda: trio.try_run(3, "cat", file).out.endswith(lasts), "it hears", within_s=120)
+    wait_until(lambda: trio.try_run(3, "cat", file).out.endswith(lasts), "it hears", timeout_s=120)
     trio.restore(1, 2, 3)
 
 

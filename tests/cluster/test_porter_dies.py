@@ -89,6 +89,22 @@ def test_a_posix_queue(shared: Cluster) -> None:
         home.do("unlink", "/dying")
 
 
+def test_no_heir_gets_the_old_messages_of_a_queue(shared: Cluster) -> None:
+    """The next porter does not know the queue, and so sends no snapshot after a local receive."""
+
+    def count_snapshots() -> int:
+        return len(run_in_ramdisk(shared, 1, "grep -l stale-queue /run/ssi/objects/*").out.split())
+
+    with queues.using(shared, 1, 2) as [actor, home]:
+        queue = home.do("open", "/stale-queue", queues.CREAT | queues.RDWR)
+        actor.do("send", actor.do("open", "/stale-queue"), "once")
+        assert count_snapshots() == 1
+        kill_porter(shared, 2)
+        assert home.do("receive", queue) == [0, "once"]
+        wait_until(lambda: not count_snapshots(), "node 1 forgets the snapshot", timeout_s=30)
+        home.do("unlink", "/stale-queue")
+
+
 @pytest.mark.parametrize("node", [1, 2])
 def test_a_socket(shared: Cluster, node: int) -> None:
     path = f"/root/dying-socket{node}"

@@ -180,7 +180,7 @@ def test_who_may_what(trio: Cluster, name: str) -> None:
         home.do("unlink", name)
 
 
-def test_folder(trio: Cluster, name: str) -> None:
+def test_directory(trio: Cluster, name: str) -> None:
     with using(trio, 1, 2) as [one, two], using(trio, 2) as [user]:
         user.do("become", NOBODY)
         queue, other = one.do("open", name, MAKE, 0o640), two.do("open", name + "b", MAKE)

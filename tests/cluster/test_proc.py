@@ -178,7 +178,7 @@ def test_where(trio: Cluster, alices: Target) -> None:
 
 
 def test_local_is_the_kernels_own(trio: Cluster) -> None:
-    """Magic links, folders that are folders, numbers in self."""
+    """Magic links, directories that are directories, numbers in self."""
     script = """
     set -e
     test "$(readlink /proc/self)" -gt 32768
@@ -248,7 +248,7 @@ SSI_PROC=local nproc
 """
 
 
-def test_all_agree_how_many_processors_there_are(trio: Cluster) -> None:
+def test_all_agree_how_many_cpus_there_are(trio: Cluster) -> None:
     assert trio.run(2, "sh", "-c", COUNT).split() == ["3", "3", "3", "3", "1"]
 
 

@@ -123,25 +123,25 @@ while data := sys.stdin.buffer.read(1 << 16):
 print("sum", digest.hexdigest())
 """
 
-# Files of C that take a compiler a while: folder, files, functions in each.
+# Files of C that take a compiler a while: directory, files, functions in each.
 PROJECT = """\
 import pathlib, sys
-folder, files, functions = pathlib.Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
-folder.mkdir()
+directory, files, functions = pathlib.Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3])
+directory.mkdir()
 body = ("for (int i = 0; i < n; i++) switch (a[i] % 7) {{ case 0: s += a[i] * {0}; break; "
         "case 1: s ^= a[n - i - 1] << 3; break; default: s = s * 31 + i; }}")
 for file in range(files):
     lines = [f"static int g{k}(const int *a, int n) {{ int s = {k}; {body.format(file + k)} "
              f"return s{f' + g{k - 1}(a, n - 1)' if k else ''}; }}" for k in range(functions)]
     lines.append(f"int f{file}(const int *a) {{ return g{functions - 1}(a, 400); }}")
-    (folder / f"f{file}.c").write_text("\\n".join(lines))
+    (directory / f"f{file}.c").write_text("\\n".join(lines))
 calls = "\\n".join(f"int f{file}(const int *); " for file in range(files))
 uses = " ".join(f"sum = sum * 33 + f{file}(a);" for file in range(files))
-(folder / "main.c").write_text(
+(directory / "main.c").write_text(
     f"#include <stdio.h>\\n{calls}\\nint main(void) {{ int a[400]; unsigned sum = 0; "
     f"for (int i = 0; i < 400; i++) a[i] = i * 37; {uses} printf(\\"%u\\\\n\\", sum); return 0; }}")
 names = " ".join(f"f{file}.o" for file in range(files))
-(folder / "Makefile").write_text(f"CFLAGS = -O2\\nsum: main.o {names}\\n\\t$(CC) -o $@ $^\\n")
+(directory / "Makefile").write_text(f"CFLAGS = -O2\\nsum: main.o {names}\\n\\t$(CC) -o $@ $^\\n")
 """
 
 # Moves the processes of a name from node to node while a given process runs; prints how often each

@@ -151,7 +151,7 @@ def test_a_start_ends_the_nodes_that_killed_supervisors_have_left(ssi: Ssi) -> N
 
 @pytest.mark.slow
 def test_clusters_of_two_homes_leave_each_other_alone(ssi: Ssi) -> None:
-    """Run-time files of both are in one folder, as with `sudo` with and without -H."""
+    """Run-time files of both are in one directory, as with `sudo` with and without -H."""
     person = ssi.person
     other = Ssi(Person(person.home, person.top, person.uid, state="other"), ssi.images)
     with started(ssi, 1) as cluster:

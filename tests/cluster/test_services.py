@@ -185,7 +185,7 @@ def test_the_next_node_takes_services_over(trio: Cluster) -> None:
     # Root has never logged in.
     trio.run(left, "rm", "-f", "/root/job")
     wait_until(lambda: trio.try_run(left, "test", "-s", "/root/job").status == 0,
-               "cron has run root's job", within_s=90)  # fmt: skip
+               "cron has run root's job", timeout_s=90)  # fmt: skip
 
 
 SHOW = """\
@@ -215,7 +215,7 @@ OLD_SCRIPT = """\
 NAME=old
 KIND=simple
 PIDFILE=/run/rc.old.pid
-FOLDER=/
+DIRECTORY=/
 AS_USER=nobody
 STOP_SIGNAL=TERM
 environment() {

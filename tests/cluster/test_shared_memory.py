@@ -37,7 +37,7 @@ def _nothing_left(trio: Cluster) -> Iterator[None]:
     trio.run(1, "sh", "-c", "rm -f /dev/shm/*")
 
 
-def test_one_folder(trio: Cluster) -> None:
+def test_one_directory(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "echo words >/dev/shm/one")
     assert trio.run(3, "cat", "/dev/shm/one") == "words\n"
     trio.run(2, "rm", "/dev/shm/one")

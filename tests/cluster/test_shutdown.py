@@ -49,7 +49,7 @@ def test_shutdown_takes_all_down(duo: Cluster) -> None:
         terminal.type("shutdown now\r")
         terminal.expect("The cluster is going down for power-off NOW!")
         terminal.end()
-    wait_until(lambda: not is_running(duo), "the cluster is gone", within_s=DOWN_S)
+    wait_until(lambda: not is_running(duo), "the cluster is gone", timeout_s=DOWN_S)
     check_order(duo)
 
 
@@ -67,7 +67,7 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
     wait_until(
         lambda: [row["state"] for row in duo.nodes().values()] == ["ready", "ready"]
         and [duo.try_run(n, "cat", "/proc/sys/kernel/random/boot_id").out for n in (1, 2)] != boots,
-        "both nodes are up again", within_s=DOWN_S,
+        "both nodes are up again", timeout_s=DOWN_S,
     )  # fmt: skip
     duo.run(2, "ls", "/root/stays")
     assert duo.run(2, "cluster") == "1-2\n"
@@ -99,7 +99,7 @@ def test_ctrl_alt_del_does_what_inittab_says(duo: Cluster) -> None:
     duo.run(1, "telinit", "q")
     # So the kernel tells PID 1 of the keys.
     duo.try_run(2, "kill", "-INT", "1")
-    wait_until(lambda: not is_running(duo), "the cluster is gone", within_s=DOWN_S)
+    wait_until(lambda: not is_running(duo), "the cluster is gone", timeout_s=DOWN_S)
     check_order(duo)
 
 
@@ -165,5 +165,5 @@ def test_the_next_init_node_goes_on_with_a_shutdown(duo: Cluster) -> None:
     duo.run(2, "poweroff")
     wait_until(lambda: duo.nodes()[1]["state"] == "stopping", "the shutdown has begun")
     duo.crash(1)
-    wait_until(lambda: not is_running(duo), "node2 goes down, too", within_s=DOWN_S)
+    wait_until(lambda: not is_running(duo), "node2 goes down, too", timeout_s=DOWN_S)
     assert "services have ended" in console(duo, 2)

@@ -216,7 +216,7 @@ def test_a_call_waits_for_the_next_daemon(trio: Cluster, alices: Target) -> None
 
 
 def is_call_held(cluster: Cluster, node: int) -> bool:
-    """Tell whether the daemon of `node` has a system call to answer."""
+    """Return whether the daemon of `node` has a system call to answer."""
     script = "tr -d '\\0' </run/ssi/calls | wc -c"
     words = ["exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", script]
     return int(cluster.ssi(*words)) > 0

@@ -11,6 +11,7 @@ import time
 
 import pytest
 
+from ssi.common.addresses import MULTICAST
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, stop_corosync, wait_until
 from support.journal import check_records, start_writers, wait_for_records
 
@@ -19,7 +20,7 @@ WRITE = "echo x >>/root/silence; sync /root/silence"
 
 
 def why_lost(cluster: Cluster, node: int) -> str:
-    wait_until(lambda: node not in cluster.nodes(), f"node{node} is dead", within_s=90)
+    wait_until(lambda: node not in cluster.nodes(), f"node{node} is dead", timeout_s=90)
     (lost,) = next(c["lost"] for c in cluster.ssi.json("ls") if c["id"] == cluster.number)
     assert lost["node"] == node
     return str(lost["why"])
@@ -54,6 +55,51 @@ def test_a_user_cannot_take_the_token(trio: Cluster) -> None:
         assert "PermissionError" in trio.try_run(2, "python3", "-c", script, str(one)).err
 
 
+# Has new rings formed, and sends a join after each rotation of a recovery in turn. The join waits
+# for this node's corosync together with a token.
+SPOILS_RECOVERY = """
+import os, select, signal, socket, struct, sys
+corosync = int(sys.argv[1])
+os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(99))
+sender = socket.socket(type=socket.SOCK_DGRAM)
+sender.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton("192.168.50.2"))
+packets = socket.socket(type=socket.SOCK_RAW, proto=socket.IPPROTO_UDP)
+
+def join(ring):
+    packet = struct.pack("<HBBxIIIIIQ3I", 0xC070, 3, 3, 3, 0, 3, 3, 0, ring, 1, 2, 3)
+    sender.sendto(packet, (sys.argv[2], 905))
+
+def read_token(timeout_s):
+    while select.select([packets], [], [], timeout_s)[0]:
+        packet = packets.recv(2000)[28:]
+        if packet[:4] == struct.pack("<HBB", 0xC070, 3, 0):
+            return struct.unpack_from("<Q", packet, 33)[0]
+    return 0
+
+ring = read_token(60)
+for rotations in (1, 2, 3, 4):
+    while (new := read_token(0.2)) <= ring:
+        join(ring)
+    ring = new
+    for _ in range(rotations - 1):
+        read_token(0.1)
+    os.sched_yield()
+    os.kill(corosync, signal.SIGSTOP)
+    read_token(0.1)
+    join(ring)
+    os.kill(corosync, signal.SIGCONT)
+"""
+
+
+def test_a_join_during_a_recovery_kills_no_node(trio: Cluster) -> None:
+    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    corosync = run_in_ramdisk(trio, 2, "pidof corosync").out.strip()
+    trio.python(2, SPOILS_RECOVERY, corosync, MULTICAST)
+    for node in (1, 2, 3):
+        trio.run(node, "sh", "-c", WRITE)
+    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+
+
 def test_a_node_that_runs_without_answering_is_killed(trio: Cluster) -> None:
     group = trio.nodes()[2]["pid"]
     stop_corosync(trio, 2)
@@ -83,6 +129,6 @@ def test_confirmed_deaths_reform_the_ring_without_a_timeout(ssi: Ssi) -> None:
         for victim in (1, 2):
             cluster.run(victim, "sh", "-c", WRITE)
             cluster.crash(victim)
-            assert cluster.try_run(3, "sh", "-c", WRITE, within_s=50).status == 0
+            assert cluster.try_run(3, "sh", "-c", WRITE, timeout_s=50).status == 0
         assert cluster.run(3, "cat", "/root/silence") == "x\n" * 4
         assert "timed out" not in run_in_ramdisk(cluster, 3, "cat /var/log/cluster/coro*").out

@@ -63,7 +63,7 @@ def check_stays(
 
 
 def is_stopped(cluster: Cluster, node: int, pid: str) -> bool:
-    """Tell whether the process is stopped in the kernel of a node."""
+    """Return whether the process is stopped in the kernel of a node."""
     return "\nState:\tT" in cluster.run(node, "cat", f"/run/ssi/proc/{pid}/status")
 
 

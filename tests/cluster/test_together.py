@@ -213,7 +213,7 @@ import os, sys, time
 def wait():
     while not os.path.exists("/root/moved"):
         time.sleep(0.1)
-file, folder = os.open("/root/ours", os.O_RDWR | os.O_CREAT), os.open("/usr", os.O_RDONLY)
+file, directory = os.open("/root/ours", os.O_RDWR | os.O_CREAT), os.open("/usr", os.O_RDONLY)
 os.write(file, b"0" * 8)
 child = os.fork()
 if not child:
@@ -225,7 +225,7 @@ wait()
 os.waitpid(child, 0)
 os.pwrite(file, b"A", 0)
 os.write(file, b"+parent")
-print("bin" in os.listdir(folder), os.fstat(file).st_size, flush=True)
+print("bin" in os.listdir(directory), os.fstat(file).st_size, flush=True)
 """
 
 
@@ -241,5 +241,5 @@ def test_parent_and_child_have_their_files_together_wherever_they_are(trio: Clus
     trio.run(1, "rm", "/root/ours", "/root/moved")
 
 
-def test_a_folder_that_is_read_says_so(trio: Cluster) -> None:
+def test_a_directory_that_is_read_says_so(trio: Cluster) -> None:
     assert "Is a directory" in trio.run(1, "sh", "-c", "cat /etc 2>&1; true")

@@ -77,6 +77,14 @@ def test_a_user_has_only_his_own_rights_and_needs_no_colours(trio: Cluster) -> N
     trio.run(1, "kill", pid)
 
 
+def test_top_ends_when_its_window_is_closed(trio: Cluster) -> None:
+    argv = "ssi", "exec", "-c", str(trio.number), "-it", "2", "--", "cluster", "top"
+    with contextlib.closing(Display(trio, *argv)) as top:
+        top.see("3 nodes up")
+        pid = trio.run(2, "pgrep", "--newest", "--full", "m ssi.top").strip()
+    wait_until(lambda: trio.try_run(2, "test", "-e", f"/proc/{pid}").status, "top has ended")
+
+
 def test_the_tour_a_tree_and_other_sizes(trio: Cluster) -> None:
     with showing(trio, "top", "--tour") as top:
         top.see(r"Step 1 of .*\nDone")

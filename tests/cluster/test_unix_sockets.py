@@ -47,14 +47,14 @@ def apart(request: pytest.FixtureRequest, shared: Cluster) -> Iterator[tuple[Act
 
 
 def refuses(number: int, actor: Actor, *words: object) -> bool:
-    """Tell whether a call fails with this error."""
+    """Return whether a call fails with this error."""
     with pytest.raises(Refused) as caught:
         actor.do(*words)  # type: ignore[arg-type]
     return caught.value.number == number
 
 
 def can(actor: Actor, *words: object) -> bool:
-    """Tell whether a call does not fail."""
+    """Return whether a call does not fail."""
     try:
         actor.do(*words)  # type: ignore[arg-type]
     except Refused:
@@ -114,7 +114,7 @@ def check_who_closes_is_heard(server: Actor, client: Actor, path: str) -> None:
 
 
 def is_broken(actor: Actor, fd: int) -> bool:
-    """Tell whether the connection has no reader."""
+    """Return whether the connection has no reader."""
     try:
         actor.do("write", fd, "x")
     except Refused as error:
@@ -529,7 +529,7 @@ def test_what_led_to_and_from_sockets_that_are_closed_ends(
 
 
 def is_deaf(client: Actor, there: int) -> bool:
-    """Tell whether a datagram finds no receiver."""
+    """Return whether a datagram finds no receiver."""
     try:
         client.do("write", there, "x")
     except Refused as error:

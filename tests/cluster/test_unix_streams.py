@@ -35,7 +35,7 @@ def join(server: Actor, client: Actor, kind: str = "stream") -> tuple[int, int]:
 
 
 def refuses(number: int, actor: Actor, *words: object) -> bool:
-    """Tell whether a call fails with this error."""
+    """Return whether a call fails with this error."""
     with pytest.raises(Refused) as caught:
         actor.do(*words)  # type: ignore[arg-type]
     return caught.value.number == number
@@ -63,7 +63,7 @@ def holders(cluster: Cluster, node: int) -> int:
 
 
 def has_none(cluster: Cluster, node: int) -> bool:
-    """Tell whether a node keeps nothing open for others."""
+    """Return whether a node keeps nothing open for others."""
     return holders(cluster, node) == 0
 
 

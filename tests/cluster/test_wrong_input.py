@@ -20,7 +20,7 @@ from support.clusters import Cluster, Result, Ssi, started
 SUPERBLOCK = 64 * 1024
 GFS2 = b"\x01\x16\x19\x70"
 ZSTD = b"\x28\xb5\x2f\xfd"
-WITHIN_S = 150
+TIMEOUT_S = 150
 
 
 def run(
@@ -30,13 +30,13 @@ def run(
     done = subprocess.run(
         [*ssi.person.prefix, *before, "ssi", *words], env={**ssi.person.environment, **env},
         cwd=ssi.person.home, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-        timeout=WITHIN_S, check=False,
+        timeout=TIMEOUT_S, check=False,
     )  # fmt: skip
     return Result(done.returncode, done.stdout, done.stderr)
 
 
 def things(ssi: Ssi) -> set[Path]:
-    """Return the clusters' files in the person's folders, except the logs."""
+    """Return the clusters' files in the person's directories, except the logs."""
     home = ssi.person.home
     places = [*home.glob("state/ssi/*"), *home.glob("state/ssi/*/*"), *home.glob("run/ssi/*")]
     return {path for path in places if "failed-boot" not in path.parts}
@@ -162,9 +162,9 @@ def start_with(ssi: Ssi, **images: Path) -> str:
     return refuse(ssi, "start", "2", "--new", *map(str, options))
 
 
-def put(folder: Path, data: bytes, mode: int = 0o755) -> Path:
+def put(directory: Path, data: bytes, mode: int = 0o755) -> Path:
     """Make a file that the person can read, and that is clearly no image of ours."""
-    path = folder / f"odd-{len(list(folder.iterdir()))}"
+    path = directory / f"odd-{len(list(directory.iterdir()))}"
     path.write_bytes(data)
     path.chmod(mode)
     return path
@@ -198,11 +198,11 @@ def test_a_kernel_that_ends_at_once(ssi: Ssi, kernel: str) -> None:
 
 
 def test_a_ramdisk_that_is_corrupt(ssi: Ssi) -> None:
-    folder = ssi.images.ramdisk.parent
+    directory = ssi.images.ramdisk.parent
     noise = random.Random(1).randbytes(1_000_000)
-    assert "node" in start_with(ssi, ramdisk=put(folder, ZSTD + noise))
+    assert "node" in start_with(ssi, ramdisk=put(directory, ZSTD + noise))
     whole = ssi.images.ramdisk.read_bytes()
-    assert "node" in start_with(ssi, ramdisk=put(folder, whole[: len(whole) // 2]))
+    assert "node" in start_with(ssi, ramdisk=put(directory, whole[: len(whole) // 2]))
 
 
 @pytest.mark.slow
@@ -281,7 +281,7 @@ def test_nodes_wait_until_the_hosts_disk_has_room(ssi: Ssi) -> None:
     assert done == ["written", str(50 << 20)]
 
 
-def test_a_state_folder_that_may_not_be_written(ssi: Ssi) -> None:
+def test_a_state_directory_that_may_not_be_written(ssi: Ssi) -> None:
     closed = ssi.person.home / "closed"
     closed.mkdir(exist_ok=True)
     closed.chmod(0o555)
@@ -293,8 +293,8 @@ def test_a_state_folder_that_may_not_be_written(ssi: Ssi) -> None:
 
 
 @pytest.mark.slow
-def test_a_runtime_folder_too_deep_for_a_socket(ssi: Ssi) -> None:
-    """`ssi` takes another folder, and the cluster works."""
+def test_a_runtime_directory_too_deep_for_a_socket(ssi: Ssi) -> None:
+    """`ssi` takes another directory, and the cluster works."""
     deep = ssi.person.home / ("deep" * 20)
     deep.mkdir(mode=0o700, exist_ok=True)
     if ssi.person.uid is not None:

@@ -31,16 +31,16 @@ def run(command: Path, *words: str, home: Path) -> subprocess.CompletedProcess[s
                           text=True, cwd="/")  # fmt: skip
 
 
-def list_files(folder: Path) -> set[str]:
-    return {str(path.relative_to(folder)) for path in folder.rglob("*") if not path.is_dir()}
+def list_files(directory: Path) -> set[str]:
+    return {str(path.relative_to(directory)) for path in directory.rglob("*") if not path.is_dir()}
 
 
 @pytest.fixture(scope="module")
 def prefix(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    folder = tmp_path_factory.mktemp("installed") / "usr"
-    make("install", folder)
-    yield folder
-    shutil.rmtree(folder)
+    directory = tmp_path_factory.mktemp("installed") / "usr"
+    make("install", directory)
+    yield directory
+    shutil.rmtree(directory)
 
 
 def test_commands_are_there_and_run(prefix: Path, tmp_path: Path) -> None:
@@ -84,9 +84,9 @@ def test_everybody_may_read_and_nobody_else_write(prefix: Path) -> None:
 
 def test_all_that_the_program_looks_for_is_there(prefix: Path) -> None:
     library = prefix / "lib/ssi"
-    for folder in ("src", "image", "native", "bin"):
-        wanted = {name for name in list_files(TOP / folder) if "__pycache__" not in name}
-        assert wanted <= list_files(library / folder)
+    for directory in ("src", "image", "native", "bin"):
+        wanted = {name for name in list_files(TOP / directory) if "__pycache__" not in name}
+        assert wanted <= list_files(library / directory)
 
 
 def test_a_second_time_is_no_harm_and_removes_what_is_gone(prefix: Path) -> None:
@@ -110,10 +110,10 @@ def test_destdir_stands_before_everything_and_is_named_nowhere(tmp_path: Path) -
 
 @pytest.mark.skipif(os.getuid() != 0, reason="trying out another user needs root")
 def test_another_user_may_run_it(prefix: Path) -> None:
-    parents = [folder for folder in prefix.parents if folder.stat().st_uid == 0]
-    closed = [folder for folder in parents if not folder.stat().st_mode & 0o001]
-    for folder in closed:
-        folder.chmod(0o711)
+    parents = [directory for directory in prefix.parents if directory.stat().st_uid == 0]
+    closed = [directory for directory in parents if not directory.stat().st_mode & 0o001]
+    for directory in closed:
+        directory.chmod(0o711)
     done = subprocess.run(
         [prefix / "bin/ssi", "--help"], user="nobody", group="nogroup", extra_groups=[],
         check=False, capture_output=True, text=True, cwd="/", env={"PATH": "/usr/bin:/bin"},

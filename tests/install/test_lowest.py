@@ -11,14 +11,14 @@ import tomllib
 from ssi.host.paths import TOP
 
 RUNNERS = "pytest", "pytest-timeout", "pexpect"
-USERS = "cli/test_table.py", "cli/test_completion.py", "test_web_door.py"
+USERS = "cli/test_table.py", "cli/test_completion.py", "web/test_door.py"
 """The unit tests that use rich, shtab, starlette, uvicorn and wsproto."""
 
 OTHERS = """
 import io, urwid, zstandard
 from ssi.top import app, screen
 shown = screen.Screen()
-shown.say("it works")
+shown.show_message("it works")
 shown.ask(urwid.Edit("PID: "))
 assert b"it works" in b"".join(shown.frame.render((80, 24), focus=True).text)
 packed = io.BytesIO()

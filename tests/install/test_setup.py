@@ -25,7 +25,7 @@ TOOLS = {
 
 @pytest.fixture
 def tools(tmp_path: Path) -> Path:
-    """Return a folder with programs that only record their arguments."""
+    """Return a directory with programs that only record their arguments."""
     for name, script in TOOLS.items():
         put(tmp_path / name, script)
     return tmp_path

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import ast
+import graphlib
+import itertools
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,17 +25,17 @@ MAY_IMPORT = {
     # A node's code is packed into the ramdisk without any of the host's code.
     "node": {"node", "common"},
     "manual": {"manual", "node"},
-    "machine": {"machine", "node", "host", "common"},
-    "cli": {"cli", "machine", "api", "manual", "top", "web", "monitor", "host", "common"},
+    "provision": {"provision", "node", "host", "common"},
+    "cli": {"cli", "provision", "api", "manual", "top", "web", "monitor", "host", "common"},
     # A node's users import the API, which asks the daemon and is no part of the daemon.
     "api": {"common"},
 }
 
-MAY_NOT_IMPORT = {
-    "porter": {"process", "migration", "relay", "fifo", "unix", "devfs", "queues", "ipc"},
-    "process": {"migration", "relay", "fifo", "unix", "devfs", "queues", "ipc"},
-}
-"""Within a node: what stands above a package."""
+NODE_LAYERS = (
+    "base", "cluster", "warden", "userland", "porter", "process", "objects", "migration",
+    "services", "daemon", "main",
+)  # fmt: skip
+"""The layers of ssi.node, from the bottom: each imports only from itself and those before it."""
 
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve"}
 FORBIDDEN_CALLS = {"eval", "exec", "os.system", "os.popen"}
@@ -65,13 +67,35 @@ def strays(tree: ast.AST, layer: str) -> list[str]:
     return [".".join(part) for part in ours if part[1] not in MAY_IMPORT[layer]]
 
 
-def rises(tree: ast.AST, package: str) -> list[str]:
-    """Return the imports of a node's `package` from higher packages."""
-    above = MAY_NOT_IMPORT.get(package, set())
+def rises(tree: ast.AST, layer: str) -> list[str]:
+    """Return the imports of a node's `layer` from higher layers, and from the warden."""
+    # The warden is a program of its own.
+    above = {*NODE_LAYERS[NODE_LAYERS.index(layer) + 1 :], "warden"} - {layer}
     parts = [name.split(".") for name in imported(tree)]
     return [
         ".".join(part) for part in parts if part[:2] == ["ssi", "node"] and above & {*part[2:3]}
     ]
+
+
+def list_ancestors(name: str) -> list[str]:
+    return list(itertools.accumulate(name.split("."), "{}.{}".format))
+
+
+def find_circle(imports: dict[str, list[str]]) -> list[str]:
+    """Return packages and modules of one directory that import each other, if there are any."""
+    packages = {module.rpartition(".")[0] for module in imports}
+    graph = graphlib.TopologicalSorter()
+    for module, names in imports.items():
+        for name in names:
+            pairs = zip(list_ancestors(module), list_ancestors(name), strict=False)
+            source, target = next((pair for pair in pairs if pair[0] != pair[1]), ("", ""))
+            if {source, target} & packages:
+                graph.add(source, target)
+    try:
+        graph.prepare()
+    except graphlib.CycleError as error:
+        return error.args[1]
+    return []
 
 
 def misdeeds(tree: ast.AST) -> list[str]:
@@ -91,7 +115,8 @@ def test_module_keeps_the_rules(path: Path) -> None:
     layer = layer_of(path)
     assert layer in MAY_IMPORT, f"{layer} is a new layer: say what it may import"
     assert not strays(tree, layer), f"{layer} may not import these"
-    assert not rises(tree, path.parent.name), "that stands above it"
+    if layer == "node" and path != SOURCE / "node/__init__.py":
+        assert not rises(tree, path.relative_to(SOURCE).parts[1].removesuffix(".py"))
     assert not misdeeds(tree)
     assert ast.get_docstring(tree), "a module says in one line what it is for"
 
@@ -107,16 +132,39 @@ def test_every_layer_is_there() -> None:
         ("node", "from ssi.host import paths"),
         ("node", "from ssi import cli"),
         ("host", "from ssi.cli.main import main"),
-        ("api", "from ssi.node.local import Request"),
+        ("api", "from ssi.node.userland.local import Request"),
     ],
 )
 def test_strays_are_seen(layer: str, text: str) -> None:
     assert strays(ast.parse(text), layer)
 
 
-def test_who_rises_is_seen() -> None:
-    assert rises(ast.parse("from ssi.node.fifo.ends import Ends"), "process")
-    assert not rises(ast.parse("from ssi.node.process.bodies import Body"), "fifo")
+def test_an_import_from_a_higher_layer_is_seen() -> None:
+    assert rises(ast.parse("from ssi.node.objects.fifo.ends import Ends"), "process")
+    assert rises(ast.parse("from ssi.node.warden import lease"), "daemon")
+    assert not rises(ast.parse("from ssi.node.process.bodies import Body"), "objects")
+
+
+def test_no_package_is_part_of_a_circle() -> None:
+    imports = {
+        ".".join(path.relative_to(SOURCE.parent).with_suffix("").parts): [
+            *imported(ast.parse(path.read_text()))
+        ]
+        for path in list_modules()
+    }
+    assert not find_circle(imports)
+
+
+def test_a_circle_of_packages_is_seen() -> None:
+    imports = {"ssi.a.one": ["ssi.b.one"], "ssi.b.two": ["ssi.c"], "ssi.c": ["ssi.a.two"]}
+    assert set(find_circle(imports)) == {"ssi.a", "ssi.b", "ssi.c"}
+
+
+def test_the_directories_of_unit_tests_mirror_the_tree() -> None:
+    unit = TOP / "tests/unit"
+    directories = {path.parent.relative_to(unit) for path in unit.glob("**/test_*.py")}
+    roots = SOURCE, TOP, TOP / "tests"
+    assert not {one for one in directories if not any((root / one).is_dir() for root in roots)}
 
 
 @pytest.mark.parametrize(
@@ -132,3 +180,14 @@ def test_clean_code_is_left_alone() -> None:
     tree = ast.parse("import json\nfrom ssi.common import wire\nsubprocess.run(['ls'])\n")
     assert not strays(tree, "node")
     assert not misdeeds(tree)
+
+
+DECISIONS = [
+    *SOURCE.glob("node/process/lifecycle/*.py"), SOURCE / "node/migration/move/protocol.py",
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("path", sorted(DECISIONS), ids=lambda path: path.name)
+def test_the_process_table_decides_without_io(path: Path) -> None:
+    names = {name.split(".")[0] for name in imported(ast.parse(path.read_text()))}
+    assert not names & {"os", "asyncio", "time", "pathlib", "socket", "random", "secrets"}

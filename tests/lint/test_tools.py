@@ -7,12 +7,27 @@ from pathlib import Path
 
 import pytest
 
-from ssi.host.native import FLAGS, WARNINGS
+from ssi.host.build.native import FLAGS, WARNINGS
 from ssi.host.paths import NATIVE, TOP
 from support.tree import check_tool, list_scripts
 
 PYTHON = [name for name in ("src", "tests", "bench", "tools", "examples") if (TOP / name).is_dir()]
 SOURCE = [name for name in PYTHON if name != "tests"]
+
+C_FILES = sorted(NATIVE.glob("**/*.[ch]"))
+
+UNFORMATTED = """
+    bin/checkpoint.c bin/command.c bin/ghost.h bin/onnode.c bin/restart.c criu/homecoming.c
+    criu/libnet.c criu/move.h criu/pager.c criu/pages.h criu/plugin.c criu/preload.c
+    launcher/launcher.c launcher/launcher.h lib/levelled.c libssi/libssi.c libssi/ssi.h
+    porter/callers.c porter/calls.c porter/calls.h porter/carried.c porter/channel.c
+    porter/descriptors.c porter/fifo.c porter/file.c porter/frame.h porter/ipc.c porter/links.h
+    porter/loop.c porter/messages.c porter/peers.c porter/porter.h porter/queues.c
+    porter/ramfiles.c porter/relays.c porter/requests.c porter/requests.h porter/snapshots.c
+    porter/syscalls.c porter/unix.c porter/unix.h porter/unixfiles.c porter/workers.c
+    switch/switch.c
+"""
+"""Older files of native/ that clang-format does not check. This list only shrinks."""
 
 
 def test_ruff_finds_nothing() -> None:
@@ -42,10 +57,19 @@ def test_shellcheck_finds_nothing() -> None:
 
 
 def test_codespell_finds_nothing() -> None:
-    folders = [name for name in ("docs", "image", "native", "README.md") if (TOP / name).exists()]
+    directories = [
+        name for name in ("docs", "image", "native", "README.md") if (TOP / name).exists()
+    ]
     # These are names of programs, and some of the kernel's.
     names = "chage,filp,iif,iput,passt,pasta,sems"
-    check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *folders)
+    check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *directories)
+
+
+def test_clang_format_would_change_nothing() -> None:
+    exempt = {NATIVE / name for name in UNFORMATTED.split()}
+    assert exempt <= set(C_FILES)
+    checked = {*C_FILES, *TOP.glob("tests/support/*.c")} - exempt
+    check_tool("clang-format", "--dry-run", "--Werror", *sorted(map(str, checked)))
 
 
 @pytest.mark.parametrize("source", sorted(NATIVE.glob("**/*.c")), ids=lambda path: path.name)

@@ -18,12 +18,12 @@ from support.tree import list_files, list_scripts
 
 def places_of_this_machine() -> set[str]:
     """Return paths that are specific to this machine."""
-    folders = {TOP}
+    directories = {TOP}
     if len(TOP.parts) > 2:
-        folders.add(TOP.parent)
+        directories.add(TOP.parent)
     if Path.home().parts[:2] == ("/", "home"):
-        folders.add(Path.home())
-    return {f"{folder}/" for folder in folders if folder != Path("/home")}
+        directories.add(Path.home())
+    return {f"{directory}/" for directory in directories if directory != Path("/home")}
 
 
 def read(path: Path) -> str:

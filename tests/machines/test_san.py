@@ -69,10 +69,10 @@ def wire(machines, port):
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("rack")
+    directory = tmp_path_factory.mktemp("rack")
     with (
-        rack(folder, *make_disk("san"), bmc="redfish", root_mib=1200) as three,
-        target(unpack_tgt(folder), three[0].disks[-1]) as port,
+        rack(directory, *make_disk("san"), bmc="redfish", root_mib=1200) as three,
+        target(unpack_tgt(directory), three[0].disks[-1]) as port,
     ):
         wire(three, port)
         yield three
@@ -137,9 +137,9 @@ def test_the_root_outlives_the_loss_of_each_path(machines):
         beta.run(f"nft -f - <<END\n{CUT % portal}\nEND")
         beta.run(f"echo {portal} >written; sync written")
         assert machines[0].run("cat written") == f"{portal}\n"
-        wait_until(lambda: count_paths() < whole, "the path has failed", within_s=BOOT_S)
+        wait_until(lambda: count_paths() < whole, "the path has failed", timeout_s=BOOT_S)
         beta.run("nft delete table ip cut")
-        wait_until(lambda: count_paths() == whole, "the path is back", within_s=BOOT_S)
+        wait_until(lambda: count_paths() == whole, "the path is back", timeout_s=BOOT_S)
 
 
 def test_redfish_switches_a_cut_machine_off(machines):

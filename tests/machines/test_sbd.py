@@ -12,8 +12,8 @@ import pytest
 
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.node.machine import agents, fencing
-from ssi.node.machine.council import Council, Rank, Report
+from ssi.node.warden import agents, fencing
+from ssi.node.warden.council import Council, Rank, Report
 from support.tree import find_tool
 
 WAIT_S = 2
@@ -72,7 +72,7 @@ def split(node, turn_s):
     one, two = (Report(n, f"boot{n}", rank=Rank.VOTER, ring=frozenset({1, 2})) for n in (1, 2))
     own, other = (one, two) if node == 1 else (two, one)
     council = Council(dataclasses.replace(own, ring=frozenset({node})), turn_s)
-    council.hear(other, time.monotonic())
+    council.on_report(other, time.monotonic())
     council.suspect(other.node, time.monotonic())
     return council
 
@@ -83,7 +83,7 @@ async def guard(council, disk):
     running = asyncio.create_task(fencing.Fencing(council, changes, disk).run())
     async with asyncio.timeout(60):
         while not running.done() and not council.own.deaths:
-            changes.tell()
+            changes.notify()
             await asyncio.sleep(0.1)
     running.cancel()
     await asyncio.wait([running])

@@ -29,9 +29,9 @@ def machines(tmp_path_factory):
 
 
 def read_howto():
-    """Return the commands of "Moving to real machines", each with its printed lines."""
-    section = (TOP / "docs/HOWTO.md").read_text().partition("Moving to real machines\n")[2]
-    steps = re.findall(r"    (?:alpha|beta)# (.*)\n((?:    (?!\w+[#$] ).*\n)*)", section)
+    """Return the commands of "Installing two machines", each with its printed lines."""
+    page = (TOP / "docs/guide/machines.md").read_text()
+    steps = re.findall(r"    (?:alpha|beta)# (.*)\n((?:    (?!\w+[#$] ).*\n)*)", page)
     return [(command, printed.split()) for command, printed in steps]
 
 
@@ -212,7 +212,7 @@ def test_a_renewed_cluster_reboots_in_order(machines):
     alpha.try_run("reboot")
     wait_until(
         lambda: all(one.console.read_bytes().count(b" login:") == 2 for one in (alpha, beta)),
-        "both machines are up again", within_s=BOOT_S,
+        "both machines are up again", timeout_s=BOOT_S,
     )  # fmt: skip
     beta.wait_login()
     assert beta.run("where_pid $$") == "2\n"

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator
 
 libc = ctypes.CDLL(None, use_errno=True)
 checks: dict[str, Iterator[None]] = {}
-folder = tempfile.mkdtemp(dir=sys.argv[1] if len(sys.argv) > 1 else "/root")
+directory = tempfile.mkdtemp(dir=sys.argv[1] if len(sys.argv) > 1 else "/root")
 # Block the signals before there are threads, which inherit the mask.
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1, signal.SIGRTMIN, signal.SIGWINCH})
 
@@ -36,7 +36,7 @@ def check(function: Callable[[], Iterator[None]]) -> None:
 
 @check
 def file_with_offset() -> Iterator[None]:
-    path = f"{folder}/file"
+    path = f"{directory}/file"
     with open(path, "w+b", buffering=0) as file:
         file.write(b"0123456789")
         file.seek(4)
@@ -50,7 +50,7 @@ def file_with_offset() -> Iterator[None]:
 
 @check
 def unlinked_file() -> Iterator[None]:
-    path = f"{folder}/gone"
+    path = f"{directory}/gone"
     with open(path, "w+b", buffering=0) as file:
         file.write(b"still here")
         os.unlink(path)
@@ -89,7 +89,7 @@ def shared_memory() -> Iterator[None]:
 
 @check
 def shared_file_mapping() -> Iterator[None]:
-    with open(f"{folder}/map", "w+b") as file:
+    with open(f"{directory}/map", "w+b") as file:
         file.truncate(8192)
         memory = mmap.mmap(file.fileno(), 8192)
     memory[4096:4101] = b"hello"
@@ -97,7 +97,7 @@ def shared_file_mapping() -> Iterator[None]:
     assert memory[4096:4101] == b"hello"
     memory[0:2] = b"ok"
     memory.flush()
-    with open(f"{folder}/map", "rb") as file:
+    with open(f"{directory}/map", "rb") as file:
         assert file.read(2) == b"ok"
 
 
@@ -219,11 +219,11 @@ def signal_descriptor() -> Iterator[None]:
 
 
 @check
-def watched_folder() -> Iterator[None]:
+def watched_directory() -> Iterator[None]:
     fd = libc.inotify_init()
-    assert libc.inotify_add_watch(fd, folder.encode(), 0x100) > 0
+    assert libc.inotify_add_watch(fd, directory.encode(), 0x100) > 0
     yield
-    open(f"{folder}/new", "w").close()
+    open(f"{directory}/new", "w").close()
     assert b"new" in os.read(fd, 1000)
 
 
@@ -258,10 +258,10 @@ def limits_and_mask() -> Iterator[None]:
 
 
 @check
-def folder_it_is_in() -> Iterator[None]:
-    os.chdir(folder)
+def directory_it_is_in() -> Iterator[None]:
+    os.chdir(directory)
     yield
-    assert os.getcwd() == folder
+    assert os.getcwd() == directory
     assert os.path.exists("file")
 
 

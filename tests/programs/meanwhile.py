@@ -21,13 +21,13 @@ from pathlib import Path
 REACHED, CHANGED = Path("/run/ssi/fault.reached"), Path("/root/changed")
 """ssid waits at the point that the test has chosen; the test lets ssid go on."""
 IN_CREATE, IN_Q_OVERFLOW = 0x100, 0x4000
-WITHIN_S = 60
+TIMEOUT_S = 60
 
 libc = ctypes.CDLL(None)
 
 
 def wait_until(true):
-    deadline = time.monotonic() + WITHIN_S
+    deadline = time.monotonic() + TIMEOUT_S
     while not true():
         assert time.monotonic() < deadline
         time.sleep(0.001)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Watches FOLDERS and files with inotify and prints a line for each event."""
+"""Watches DIRECTORIES and files with inotify and prints a line for each event."""
 
 import ctypes
 import os

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Which fault admits which failure. Each entry rests on docs/limits.md or docs/architecture.md."""
+"""Which fault admits which failure. Each rests on docs/reference/limits.md or the internals."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def is_hit(
     faults: Iterable[Fault], kinds: Collection[str], began: float, ended: float,
     nodes: Collection[int] = NODES,
 ) -> bool:  # fmt: skip
-    """Tell whether a fault of one of `kinds` was active on one of `nodes` between two times."""
+    """Return whether a fault of one of `kinds` was active on one of `nodes` between two times."""
     return any(
         fault.kind in kinds and fault.node in nodes
         and fault.began - SKEW_S < ended and began < fault.ended + SKEW_S
@@ -46,7 +46,7 @@ def is_hit(
 
 
 def is_admitted(failed: Operation, faults: Sequence[Fault]) -> bool:
-    """Tell whether a fault admits the failure of an operation."""
+    """Return whether a fault admits the failure of an operation."""
     # A node that stops ends its workers' commands, whatever the workload.
     own = [node for node in NODES if failed.worker.startswith(f"{node}.")]
     times = failed.began, failed.ended

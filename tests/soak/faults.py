@@ -47,7 +47,7 @@ def change_network(cluster: Cluster, *words: str) -> None:
 def _stop(cluster: Cluster, node: int) -> Operation:
     began = time.time()
     words = "stop", str(cluster.number), str(node), "--json", "-t", f"{FOR_EVER_S:.0f}"
-    done = cluster.ssi.try_(*words, within_s=2 * FOR_EVER_S)
+    done = cluster.ssi.try_(*words, timeout_s=2 * FOR_EVER_S)
     has_left = done.status == 0 and not json.loads(done.out)["killed"]
     if node in cluster.nodes():
         cluster.crash(node)

@@ -34,7 +34,7 @@ def spared_node(seed: int) -> int:
 
 
 def is_survivable(first: Step, second: Step, disks: int) -> bool:
-    """Tell whether two faults leave the root, and leave no doubt about which nodes survive."""
+    """Return whether two faults leave the root, and leave no doubt about which nodes survive."""
     kinds = {first.kind, second.kind}
     if first.node == second.node or kinds == {"stop"}:
         return False

@@ -33,14 +33,14 @@ PROCESSES = "ps -eww -o pid,ppid,pgid,user,stat,wchan:20,etimes,args"
 
 def run(cluster: Cluster, node: int, script: str, given: bytes | None = None) -> str:
     """Return the output of a shell script, which must succeed."""
-    done = cluster.try_run(node, "sh", "-ec", script, given=given, within_s=FOR_EVER_S)
+    done = cluster.try_run(node, "sh", "-ec", script, given=given, timeout_s=FOR_EVER_S)
     if done.status:
         raise Violation(f"node{node}: {script}: {done}")
     return done.out
 
 
 def _run_in_ramdisk(cluster: Cluster, node: int, script: str) -> str:
-    return cluster.try_run(node, "sh", "-c", script, within_s=FOR_EVER_S, ramdisk=True).out
+    return cluster.try_run(node, "sh", "-c", script, timeout_s=FOR_EVER_S, ramdisk=True).out
 
 
 def measure(cluster: Cluster, node: int) -> list[Sample]:
@@ -90,5 +90,5 @@ def describe(cluster: Cluster) -> Iterator[str]:
     for node in cluster.nodes():
         for script, ramdisk in (f"SSI_PROC=local {PROCESSES}", False), (records, True):
             with contextlib.suppress(subprocess.TimeoutExpired, UnicodeError):
-                done = cluster.try_run(node, "sh", "-c", script, within_s=30, ramdisk=ramdisk)
+                done = cluster.try_run(node, "sh", "-c", script, timeout_s=30, ramdisk=ramdisk)
                 yield f"node{node}# {script}\n{done.out}{done.err}"

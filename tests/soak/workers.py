@@ -38,10 +38,14 @@ sed -i /^soak:/d /etc/inittab.ssi; telinit q; spawndaemon -k -d /usr/bin/python3
 
 
 def _pack() -> bytes:
-    folder, packed = Path(__file__).parent, io.BytesIO()
+    directory, packed = Path(__file__).parent, io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz") as archive:
-        for path in folder / "__init__.py", folder / "history.py", *folder.glob("node/*.py"):
-            member = tarfile.TarInfo(str(path.relative_to(folder.parent)))
+        for path in (
+            directory / "__init__.py",
+            directory / "history.py",
+            *directory.glob("node/*.py"),
+        ):
+            member = tarfile.TarInfo(str(path.relative_to(directory.parent)))
             member.size = path.stat().st_size
             archive.addfile(member, io.BytesIO(path.read_bytes()))
     return packed.getvalue()
@@ -92,7 +96,7 @@ class NodeWorkers:
         probes.run(self._cluster, self._node, f"touch {STOP}")
 
     def has_stopped(self) -> bool:
-        """Tell whether only the receivers run, and the journal has the whole log."""
+        """Return whether only the receivers run, and the journal has the whole log."""
         size = probes.run(self._cluster, self._node, f"[ ! -e {STOPPED} ] || stat -c %s {LOG}")
         return bool(size) and int(size) <= self._offset
 

@@ -38,10 +38,10 @@ class Images:
         return ["-k", str(self.kernel), "-i", str(self.ramdisk), "-r", str(self.root)]
 
 
-def copy_images(images: Images, folder: Path) -> Images:
-    """Copy `images` to `folder`, where everybody can read them."""
-    folder.mkdir(exist_ok=True)
-    copies = Images(folder / "linux", folder / "ramdisk", folder / "root.img")
+def copy_images(images: Images, directory: Path) -> Images:
+    """Copy `images` to `directory`, where everybody can read them."""
+    directory.mkdir(exist_ok=True)
+    copies = Images(directory / "linux", directory / "ramdisk", directory / "root.img")
     for source, target in zip(
         (images.kernel, images.ramdisk, images.root),
         (copies.kernel, copies.ramdisk, copies.root),
@@ -83,12 +83,12 @@ class Ssi:
         self.running: list[Cluster] = []
         """Those that were started and not stopped."""
 
-    def try_(self, *words: str, given: bytes | None = None, within_s: float = COMMAND_S) -> Result:
+    def try_(self, *words: str, given: bytes | None = None, timeout_s: float = COMMAND_S) -> Result:
         """Run ``ssi WORDS``; return how it ended."""
         self.has_faults |= words[:1] == ("net",)
         done = subprocess.run(
             [*self.person.prefix, "ssi", *words], input=given or b"", capture_output=True,
-            env=self.person.environment, cwd=self.person.home, timeout=within_s, check=False,
+            env=self.person.environment, cwd=self.person.home, timeout=timeout_s, check=False,
         )  # fmt: skip
         return Result(done.returncode, done.stdout.decode(), done.stderr.decode())
 
@@ -118,15 +118,15 @@ class Cluster:
         """The supervisor's socket; without it, each command goes through `ssi`."""
 
     def try_run(
-        self, node: int, *argv: str, given: bytes | None = None, within_s: float = COMMAND_S,
+        self, node: int, *argv: str, given: bytes | None = None, timeout_s: float = COMMAND_S,
         ramdisk: bool = False,
     ) -> Result:  # fmt: skip
         """Run `argv` in `node`; return how it ended."""
         given = given or b""
         if self.control and len(given) <= CHUNK:
-            return Result(*execute(self.control, node, argv, given, within_s, ramdisk=ramdisk))
+            return Result(*execute(self.control, node, argv, given, timeout_s, ramdisk=ramdisk))
         words = ("exec", "-c", str(self.number), *["--ramdisk"] * ramdisk, str(node), "--", *argv)
-        return self.ssi.try_(*words, given=given, within_s=within_s)
+        return self.ssi.try_(*words, given=given, timeout_s=timeout_s)
 
     def run(self, node: int, *argv: str, given: bytes | None = None) -> str:
         """Run `argv` in `node`, where it must succeed; return the output."""
@@ -179,7 +179,7 @@ class Cluster:
         wait_until(lambda: self.sees_all(*nodes), f"all of {nodes} see each other: {self.nodes()}")
 
     def sees_all(self, *nodes: int) -> bool:
-        """Tell whether the ring of each of `nodes` consists of exactly `nodes`."""
+        """Return whether the ring of each of `nodes` consists of exactly `nodes`."""
         states = self.nodes()
         return set(states) == set(nodes) and all(
             state["ring"] == sorted(nodes) for state in states.values()
@@ -209,13 +209,13 @@ def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
         ssi("clean", "--kept", str(number))
 
 
-def wait_until(true: Callable[[], object], what: str, *, within_s: float = 60) -> None:
+def wait_until(true: Callable[[], object], what: str, *, timeout_s: float = 60) -> None:
     """Poll until `true()` holds: for conditions that no event reports to a user either."""
     began = time.monotonic()
     while not true():
         waited_s = time.monotonic() - began
-        assert waited_s < within_s, f"not within {within_s} s: {what}"
-        # Each look takes processor time from the work that is awaited.
+        assert waited_s < timeout_s, f"not within {timeout_s} s: {what}"
+        # Each look takes CPU time from the work that is awaited.
         time.sleep(min(0.1 + waited_s / 20, 1))
 
 
@@ -257,7 +257,7 @@ def find_porter(cluster: Cluster, node: int) -> str:
 
 
 def set_fault(cluster: Cluster, node: int, fault: str) -> None:
-    """Set a fault on a node at a point of the next move (src/ssi/node/faults.py)."""
+    """Set a fault on a node at a point of the next move (src/ssi/node/base/faults.py)."""
     done = run_in_ramdisk(cluster, node, f"echo {fault} >/run/ssi/public/fault")
     assert done.status == 0, done
 
@@ -283,13 +283,13 @@ def stop_corosync(cluster: Cluster, node: int) -> None:
 
 
 def answers(cluster: Cluster, node: int) -> bool:
-    """Tell whether the daemon of `node` runs a command within a few seconds."""
+    """Return whether the daemon of `node` runs a command within a few seconds."""
     try:
-        return cluster.try_run(node, "true", within_s=3).status == 0
+        return cluster.try_run(node, "true", timeout_s=3).status == 0
     except subprocess.TimeoutExpired:
         return False
 
 
 def is_root() -> bool:
-    """Tell whether the tests run as root."""
+    """Return whether the tests run as root."""
     return os.getuid() == 0

@@ -20,35 +20,35 @@ from ssi.host.cluster.remote import Answers
 
 
 @contextlib.contextmanager
-def _asking(control: Path, request: wire.Message, within_s: float) -> Iterator[socket.socket]:
+def _asking(control: Path, request: wire.Message, timeout_s: float) -> Iterator[socket.socket]:
     with socket.socket(socket.AF_UNIX) as line:
-        line.settimeout(within_s)
+        line.settimeout(timeout_s)
         line.connect(str(control))
         line.sendall(wire.encode(request))
         yield line
 
 
-def read_status(control: Path, within_s: float) -> wire.Message:
+def read_status(control: Path, timeout_s: float) -> wire.Message:
     """Return the supervisor's answer to `ssi ls`."""
-    with _asking(control, {"do": "status"}, within_s) as line, line.makefile("rb") as answer:
+    with _asking(control, {"do": "status"}, timeout_s) as line, line.makefile("rb") as answer:
         return wire.decode(answer.readline())
 
 
 def execute(
-    control: Path, node: int, argv: Sequence[str], given: bytes, within_s: float, *, ramdisk: bool
+    control: Path, node: int, argv: Sequence[str], given: bytes, timeout_s: float, *, ramdisk: bool
 ) -> tuple[int, str, str]:
     """Return the status and both outputs of a command; `given` fits into one packet."""
     written = {Kind.STDOUT: bytearray(), Kind.STDERR: bytearray()}
     inputs = [Packet(Kind.STDIN, 0, data).encode() for data in ([given, b""] if given else [b""])]
     try:
-        with _asking(control, {"do": "exec", "node": node}, within_s) as line:
+        with _asking(control, {"do": "exec", "node": node}, timeout_s) as line:
             run = packets.encode_run(argv, {"ramdisk": ramdisk, "counted": False})
             line.sendall(b"".join([run, *inputs]))
-            ended = _follow(line, written, time.monotonic() + within_s)
+            ended = _follow(line, written, time.monotonic() + timeout_s)
         wire.raise_error(ended)
         status, why = 1 if ended["status"] is None else ended["status"], ended["why"]
     except TimeoutError:
-        raise subprocess.TimeoutExpired(list(argv), within_s) from None
+        raise subprocess.TimeoutExpired(list(argv), timeout_s) from None
     except (SsiError, OSError) as error:
         status, why = getattr(error, "exit_status", 1), str(error)
     out, err = (data.decode() for data in written.values())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes that die at a point of a move (src/ssi/node/faults.py)."""
+"""Nodes that die at a point of a move (src/ssi/node/base/faults.py)."""
 
 from __future__ import annotations
 

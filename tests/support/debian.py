@@ -18,7 +18,7 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import Artifact, ensure, remove
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import TOP
-from ssi.machine.system import PACKAGES
+from ssi.provision.system import PACKAGES
 
 BASE = (
     "systemd-sysv", "udev", "ifupdown", "dhcpcd-base", "linux-image-amd64", "zstd", "grub-pc-bin",
@@ -104,11 +104,11 @@ def modules_artifact():
     return Artifact("modules", "machine/test/modules.tar", {}, make, (base, package))
 
 
-def unpack_tgt(folder):
-    """Return the folder of tgt's programs. An installed tgt would listen on all addresses."""
-    run("apt-get", "download", "-o", "APT::Sandbox::User=root", "tgt", cwd=folder)
-    unpack_deb(next(folder.glob("tgt_*.deb")), folder / "tgt")
-    return folder / "tgt/usr/sbin"
+def unpack_tgt(directory):
+    """Return the directory of tgt's programs. An installed tgt would listen on all addresses."""
+    run("apt-get", "download", "-o", "APT::Sandbox::User=root", "tgt", cwd=directory)
+    unpack_deb(next(directory.glob("tgt_*.deb")), directory / "tgt")
+    return directory / "tgt/usr/sbin"
 
 
 def write_disk(tree, kernel, disk):

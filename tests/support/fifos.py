@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from support.clusters import Cluster, wait_until
 
 A = TypeVar("A", bound="Actor")
-WITHIN_S = 60
+TIMEOUT_S = 60
 PORTS = itertools.count(4000)
 BUSY = {"open": 257, "read": 0, "write": 1, "close": 3, "poll": 7, "connect": 42, "accept": 288}
 """System calls of x86-64 in which a thread waits."""
@@ -292,11 +292,11 @@ class Doing:
             self._take(0)
         return self._answer is not None
 
-    def result(self, within_s: float = WITHIN_S) -> Any:
+    def result(self, timeout_s: float = TIMEOUT_S) -> Any:
         """Wait until the request has finished; return the result, or raise Refused."""
-        deadline = time.monotonic() + within_s
+        deadline = time.monotonic() + timeout_s
         while not self.is_done:
-            assert time.monotonic() < deadline, f"not within {within_s} s: {self._name}"
+            assert time.monotonic() < deadline, f"not within {timeout_s} s: {self._name}"
             self._take(deadline)
         assert self._answer is not None
         if "error" in self._answer:

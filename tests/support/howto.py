@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The steps of docs/HOWTO.md: each command, where it is typed, and its output."""
+"""The steps of the tutorial and the guides: each command, where it is typed, and its output."""
 
 from __future__ import annotations
 
@@ -7,6 +7,15 @@ import dataclasses
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+
+from ssi.host.paths import TOP
+
+GUIDES = ("processes", "files", "ipc", "network", "services", "nodes", "administration", "images")
+PAGES = (TOP / "docs/tutorial.md", *(TOP / f"docs/guide/{name}.md" for name in GUIDES))
+"""Typed in this order on the tutorial's cluster; administration.md ends by deleting it."""
+
+SOFTWARE = TOP / "docs/guide/software.md"
+"""Starts a cluster of its own."""
 
 PROMPT = re.compile(r"    (host\$|node(\d+)#) (.+)")
 HEADING = re.compile(r"###? (.+)")
@@ -65,7 +74,7 @@ class Numbers:
         return NUMBER.sub(lambda found: self._real.get(found[0], found[0]), text)
 
     def match(self, expected: str, line: str) -> bool:
-        """Tell whether the page means `line` by `expected`; remember new numbers if so."""
+        """Return whether the page means `line` by `expected`; remember new numbers if so."""
         new: list[str] = []
         pattern = ""
         at = 0
@@ -89,7 +98,7 @@ class Numbers:
         return matched is not None
 
     def match_all(self, expected: Sequence[str], lines: Sequence[str], *, alone: bool) -> bool:
-        """Tell whether `lines` has all of `expected` in order, and, if `alone`, nothing else."""
+        """Return whether `lines` has all of `expected` in order, and, if `alone`, nothing else."""
         rest = iter(lines)
         if alone and len(expected) != len(lines):
             return False

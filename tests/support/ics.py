@@ -11,16 +11,16 @@ import socket
 import sys
 from collections.abc import AsyncIterator
 
-from ssi.common.wire import MAX_LINE, Message, put_bytes
-from ssi.node.ics.endpoints import Endpoints
-from ssi.node.ics.ics import Ics
-from ssi.node.ics.secure import KEY_BYTES, Security, make_security
-from ssi.node.state.view import Node, NodeState, View
+from ssi.common.wire import MAX_LINE, Message
+from ssi.node.cluster.ics.endpoints import Endpoints
+from ssi.node.cluster.ics.ics import Ics, Ping
+from ssi.node.cluster.ics.secure import KEY_BYTES, Security, make_security
+from ssi.node.cluster.state.view import Node, NodeState, View
 
 CLUSTER = "small"
 KEY = b"k" * KEY_BYTES
 UNRESERVED = range(1024, 65536)
-WITHIN_S = 10.0
+TIMEOUT_S = 10.0
 
 
 def address(node: int) -> str:
@@ -77,9 +77,9 @@ class Several:
         """Start the daemon of `node`; all daemons know each other."""
         ics = Ics(node, CLUSTER, boot(node), endpoints=self.endpoints, secure=security)
         self.ics[node] = ics
-        ics.hear_key({"key": put_bytes(KEY)})
+        ics.set_key(KEY)
         self.tasks[node] = asyncio.create_task(ics.run())
-        await ics.ask(node, "ping", within_s=WITHIN_S)
+        await ics.ask(node, Ping(), timeout_s=TIMEOUT_S)
         ics.set_members(view_of(*self.ics))
 
     def show(self, *nodes: int) -> None:
@@ -119,12 +119,12 @@ class Stranger:
 
     def greet(self, as_node: int, **fields: object) -> None:
         """Say a hello as a node, with other fields than it should have."""
-        self.say(**{"is": "hello", "version": 1, "cluster": CLUSTER, "node": as_node,
+        self.say(**{"is": "hello", "version": 2, "cluster": CLUSTER, "node": as_node,
                     "boot": boot(as_node), **fields})  # fmt: skip
 
     async def read(self) -> Message | None:
         """Return the next message, None at the end."""
-        async with asyncio.timeout(WITHIN_S):
+        async with asyncio.timeout(TIMEOUT_S):
             try:
                 line = await self._reader.readline()
             except ConnectionError:

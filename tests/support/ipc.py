@@ -107,11 +107,11 @@ def msgrcv(id, kind=0, flags=0, size=8192):
     got = check(libc.msgrcv(id, room, ctypes.c_size_t(size), ctypes.c_long(kind), flags))
     return [struct.unpack_from("=q", room)[0], room.raw[8:8 + got].decode("latin-1")]
 
-def semop(id, operations, within_s=None):
+def semop(id, operations, timeout_s=None):
     data = b"".join(struct.pack("=Hhh", *one) for one in operations)
-    if within_s is None:
+    if timeout_s is None:
         return check(libc.semop(id, data, ctypes.c_size_t(len(operations))))
-    spec = struct.pack("=qq", int(within_s), int(within_s % 1 * 1e9))
+    spec = struct.pack("=qq", int(timeout_s), int(timeout_s % 1 * 1e9))
     return check(libc.semtimedop(id, data, ctypes.c_size_t(len(operations)), spec))
 
 def semctl(id, number, command, value=0):

@@ -15,12 +15,12 @@ from typing import Any, TypeVar, cast
 
 from ssi.common import frames
 from ssi.common.changes import Changes
-from ssi.node.applets.api import Api
-from ssi.node.applets.query import Query
-from ssi.node.listening import open_listener
-from ssi.node.local import Applet, LocalServer
-from ssi.node.state.state import State
-from ssi.node.state.view import NodeState
+from ssi.node.base.listening import open_listener
+from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import NodeState
+from ssi.node.daemon.applets.api import Api
+from ssi.node.daemon.applets.query import Query
+from ssi.node.userland.local import Applet, LocalServer
 
 _T = TypeVar("_T")
 
@@ -41,11 +41,11 @@ class SmallCluster:
         time = 1_700_000_001.25 + view.last
         view = view.move(node, NodeState(state), "boot", time, cause)
         self.state = dataclasses.replace(self.state, view=view)
-        self.changes.tell()
+        self.changes.notify()
 
-    async def commit_state(self, node: int, state: str, cause: str, *, within_s: float) -> None:
+    async def commit_state(self, node: int, state: str, cause: str, *, timeout_s: float) -> None:
         """Commit the state at once."""
-        assert within_s
+        assert timeout_s
         self.move(node, state, cause)
 
 
@@ -53,7 +53,7 @@ class SmallCluster:
 class Serving:
     """A server that runs in a thread of its own."""
 
-    folder: Path
+    directory: Path
     server: LocalServer
     cluster: SmallCluster
     loop: asyncio.AbstractEventLoop
@@ -74,7 +74,7 @@ class Serving:
         """Return a connection."""
         line = socket.socket(socket.AF_UNIX)
         line.settimeout(10)
-        line.connect(os.fspath(self.folder / frames.SOCKET_NAME))
+        line.connect(os.fspath(self.directory / frames.SOCKET_NAME))
         return line
 
     def ask(self, *argv: str) -> tuple[int, str, str]:
@@ -113,10 +113,10 @@ def read_answer(line: socket.socket) -> tuple[int, str, str]:
 
 @contextlib.contextmanager
 def serving(
-    folder: Path, cluster: SmallCluster | None = None, **applets: Applet
+    directory: Path, cluster: SmallCluster | None = None, **applets: Applet
 ) -> Iterator[Serving]:
-    """Serve `applets` and those of `cluster` in `folder`."""
-    server = LocalServer(open_listener(folder))
+    """Serve `applets` and those of `cluster` in `directory`."""
+    server = LocalServer(open_listener(directory))
     cluster = cluster or SmallCluster(1, 2)
     for kind in (Query, Api):
         kind("small", cast("Any", cluster)).register(server)
@@ -138,7 +138,7 @@ def serving(
     up.wait(10)
     loop, task = ready[0]
     try:
-        yield Serving(folder, server, cluster, loop)
+        yield Serving(directory, server, cluster, loop)
     finally:
         loop.call_soon_threadsafe(task.cancel)
         thread.join(10)

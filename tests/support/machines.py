@@ -24,7 +24,7 @@ SO_SNDBUFFORCE = 32
 BOOT_S = 400
 INSTALL_S = 900
 PATIENT = "--token 8000 --watchdog 35"
-"""Emulated machines share few processors."""
+"""Emulated machines share few CPUs."""
 BMCS = {"ipmi": (socket.SOCK_DGRAM, "/3"), "redfish": (socket.SOCK_STREAM, "/redfish/v1/Systems/1")}
 
 
@@ -72,15 +72,15 @@ class Hub(threading.Thread):
 class Machine:
     """eth0 is the users' side, eth1 the interconnect; vdb is for the cluster's root."""
 
-    def __init__(self, folder, number, hub, key, disks, bmc):
+    def __init__(self, directory, number, hub, key, disks, bmc):
         self.number = number
         self.hub = hub
         self.disks = disks
         self.hardware = ["-device", "i6300esb"]
         self.outside = "user,id=outside,ipv6=off"
-        self.console = folder / f"{number}.console"
-        self.config = folder / f"{number}.ssh"
-        self._stem = folder / str(number)
+        self.console = directory / f"{number}.console"
+        self.config = directory / f"{number}.ssh"
+        self._stem = directory / str(number)
         self._qemu = None
         transport, path = BMCS[bmc]
         self._ssh_port, bmc_port = find_port(socket.SOCK_STREAM), find_port(transport)
@@ -132,7 +132,7 @@ class Machine:
             self._qemu.send_signal(signal.SIGCONT)
 
     def freeze(self):
-        """Stop the processors and the watchdog for good; the power stays on."""
+        """Stop the CPUs and the watchdog for good; the power stays on."""
         with socket.socket(socket.AF_UNIX) as monitor, monitor.makefile("rb") as answers:
             monitor.connect(f"{self._stem}.monitor")
             monitor.sendall(b"stop\ninfo status\n")
@@ -147,24 +147,24 @@ class Machine:
             assert self.is_on and "cannot be a node" not in said, said[-3000:]  # noqa: PT018
             return text in said
 
-        wait_until(has_said, f"{self.console} has {text!r}", within_s=BOOT_S)
+        wait_until(has_said, f"{self.console} has {text!r}", timeout_s=BOOT_S)
 
     def wait_login(self, name=None):
         """Wait for the node, or for the system of this name."""
         self.wait_said(f"{name or f'node{self.number}'} login:")
-        wait_until(lambda: self.try_run("true").status == 0, "sshd answers", within_s=BOOT_S)
+        wait_until(lambda: self.try_run("true").status == 0, "sshd answers", timeout_s=BOOT_S)
 
     def start(self, script, **options):
         argv = ["ssh", "-nF", self.config, "machine", script]
         return subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, **options)
 
-    def try_run(self, script, within_s=BOOT_S):
+    def try_run(self, script, timeout_s=BOOT_S):
         argv = ["ssh", "-nF", self.config, "machine", script]
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=within_s, check=False)
+        done = subprocess.run(argv, capture_output=True, text=True, timeout=timeout_s, check=False)
         return Result(done.returncode, done.stdout, done.stderr)
 
-    def run(self, script, within_s=BOOT_S):
-        done = self.try_run(script, within_s)
+    def run(self, script, timeout_s=BOOT_S):
+        done = self.try_run(script, timeout_s)
         assert done.status == 0, (script, done)
         return done.out
 
@@ -182,12 +182,12 @@ class Machine:
 
 
 @contextlib.contextmanager
-def rack(folder, debian, key, *, shared=True, bmc="ipmi", root_mib=850):
+def rack(directory, debian, key, *, shared=True, bmc="ipmi", root_mib=850):
     """Yield two machines with Debian, and one without a system."""
     with contextlib.ExitStack() as stack:
         hub, machines = stack.enter_context(contextlib.closing(Hub())), []
         for number in 1, 2, 3:
-            disks = [folder / f"{number}.img", folder / f"root{0 if shared else number}.img"]
+            disks = [directory / f"{number}.img", directory / f"root{0 if shared else number}.img"]
             if number < 3:
                 copy_disk(debian, disks[0])
             else:
@@ -195,7 +195,7 @@ def rack(folder, debian, key, *, shared=True, bmc="ipmi", root_mib=850):
             make_blank(disks[-1], root_mib << 20)
             for disk in disks:
                 stack.callback(disk.unlink, missing_ok=True)
-            machine = Machine(folder, number, hub, key, disks, bmc)
+            machine = Machine(directory, number, hub, key, disks, bmc)
             machines.append(stack.enter_context(contextlib.closing(machine)))
         yield machines
 
@@ -268,7 +268,7 @@ def survive(machines, survivor, fault):
 
 
 def wait_whole(node):
-    wait_until(lambda: "whole" in node.run("cluster disks"), "both halves", within_s=INSTALL_S)
+    wait_until(lambda: "whole" in node.run("cluster disks"), "both halves", timeout_s=INSTALL_S)
 
 
 def make_mirror(first, second, options=""):

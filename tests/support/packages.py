@@ -26,7 +26,7 @@ def install_packages(cluster: Cluster, *names: str) -> None:
     """
     settings = "\n".join(read_acquire_options()) + "\n"
     done = cluster.try_run(1, "bash", "-c", SCRIPT, "install", *names, given=settings.encode(),
-                           within_s=600)  # fmt: skip
+                           timeout_s=600)  # fmt: skip
     if done.status == 0:
         return
     log = cluster.try_run(1, "tail", "-n5", "/var/tmp/apt.log")

@@ -62,7 +62,7 @@ class Pair:
         cluster = self._cluster
         cluster.run(node, "touch", STOP)
         wait_until(
-            lambda: "ended" in cluster.try_run(node, "cat", SAID).out, "it ends", within_s=120
+            lambda: "ended" in cluster.try_run(node, "cat", SAID).out, "it ends", timeout_s=120
         )
         said = [line.split() for line in cluster.run(node, "cat", SAID).splitlines()]
         assert said[-1] == ["ended", "0"], said

@@ -22,7 +22,7 @@ class Person:
     """A user with a private home, who runs commands from a readable installation."""
 
     def __init__(self, home: Path, top: Path, uid: int | None, *, state: str = "state") -> None:
-        """`state` names the folder in the person's home where clusters are kept."""
+        """`state` names the directory in the person's home where clusters are kept."""
         self.home = home
         self.state = home / state
         self.top = top
@@ -81,9 +81,9 @@ class Person:
                 found[int(entry.name)] = words
         return found
 
-    def wait_alone(self, *, within_s: float = 10) -> dict[int, str]:
+    def wait_alone(self, *, timeout_s: float = 10) -> dict[int, str]:
         """Wait until none of the person's processes is left; return any that remain."""
-        deadline = time.monotonic() + within_s
+        deadline = time.monotonic() + timeout_s
         while (left := self.processes()) and time.monotonic() < deadline:
             time.sleep(0.05)
         return left
@@ -96,8 +96,8 @@ def _readable_top(home: Path) -> Path:
     if subprocess.run(probe, capture_output=True, cwd="/", check=False).returncode == 0:
         return TOP
     top = home / "installation"
-    for folder in ("bin", "src", "native", "image", "examples", ".venv"):
-        shutil.copytree(TOP / folder, top / folder, symlinks=True)
+    for directory in ("bin", "src", "native", "image", "examples", ".venv"):
+        shutil.copytree(TOP / directory, top / directory, symlinks=True)
     return top
 
 
@@ -119,9 +119,9 @@ def normal_user(home: Path) -> Iterator[Person]:
     uid = pwd.getpwnam(NAME).pw_uid
     home.mkdir(mode=0o755, exist_ok=True)
     person = Person(home, _readable_top(home), uid)
-    for folder in (home, home / "run"):
-        folder.mkdir(mode=0o755, exist_ok=True)
-        os.chown(folder, uid, uid)
+    for directory in (home, home / "run"):
+        directory.mkdir(mode=0o755, exist_ok=True)
+        os.chown(directory, uid, uid)
     (home / "run").chmod(0o700)
     try:
         yield person

@@ -44,24 +44,24 @@ def open_(name, flags=2, mode=0o600, most=8, size=1024):
 def unlink(name):
     return check(libc.mq_unlink(name.encode("latin-1")))
 
-def until(within_s):
-    at = time.time() + within_s
+def until(timeout_s):
+    at = time.time() + timeout_s
     return struct.pack("=qq", int(at), int(at % 1 * 1e9))
 
-def send(queue, text, priority=0, within_s=None):
+def send(queue, text, priority=0, timeout_s=None):
     data = text.encode("latin-1")
-    if within_s is None:
+    if timeout_s is None:
         return check(libc.mq_send(queue, data, ctypes.c_size_t(len(data)), priority))
     words = queue, data, ctypes.c_size_t(len(data)), priority
-    return check(libc.mq_timedsend(*words, until(within_s)))
+    return check(libc.mq_timedsend(*words, until(timeout_s)))
 
-def receive(queue, within_s=None, size=32768):
+def receive(queue, timeout_s=None, size=32768):
     room, priority = ctypes.create_string_buffer(size), ctypes.c_uint(0)
     words = queue, room, ctypes.c_size_t(size), ctypes.byref(priority)
-    if within_s is None:
+    if timeout_s is None:
         got = check(libc.mq_receive(*words))
     else:
-        got = check(libc.mq_timedreceive(*words, until(within_s)))
+        got = check(libc.mq_timedreceive(*words, until(timeout_s)))
     return [priority.value, room.raw[:got].decode("latin-1")]
 
 def getattr_(queue):

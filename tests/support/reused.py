@@ -10,7 +10,7 @@ from support.clusters import started
 ROOMY = ("-m", "256")
 NODES = (1, 2, 3)
 MARK = "/etc/tests-began"
-FOLDERS = "/root /tmp /var/tmp /srv /dev/shm/ /dev/mqueue/"
+DIRECTORIES = "/root /tmp /var/tmp /srv /dev/shm/ /dev/mqueue/"
 END = r"""
 listed=$(SSI_PROC=local ps -eo pid=,args=)
 while read -r pid words; do
@@ -53,5 +53,5 @@ def _tidy(cluster):
     cluster.restore(*NODES)
     for node in NODES:
         cluster.run(node, "sh", "-c", END)
-    remove = f"find {FOLDERS} -mindepth 1 -maxdepth 1 -cnewer {MARK} -exec rm -rf {{}} +"
+    remove = f"find {DIRECTORIES} -mindepth 1 -maxdepth 1 -cnewer {MARK} -exec rm -rf {{}} +"
     cluster.run(1, "sh", "-c", f"chmod 700 /root; {remove}")

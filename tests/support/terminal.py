@@ -43,12 +43,12 @@ class Terminal:
         """Type `text`; Enter is ``\\r``."""
         self._child.send(text)
 
-    def expect(self, *patterns: str, within_s: float = APPEARS_S) -> int:
+    def expect(self, *patterns: str, timeout_s: float = APPEARS_S) -> int:
         """Wait until one of `patterns` appears; return which."""
-        return self._child.expect(list(patterns), timeout=within_s)
+        return self._child.expect(list(patterns), timeout=timeout_s)
 
     def is_open(self) -> bool:
-        """Tell whether the program still runs."""
+        """Return whether the program still runs."""
         return self._child.isalive()
 
     @property

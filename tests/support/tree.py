@@ -18,9 +18,9 @@ NOT_OURS = {"__pycache__", ".venv", ".git", "xterm"}
 HIDDEN_BUT_OURS = {".ci", ".gitignore"}
 
 
-def list_files(folder: Path = TOP) -> Iterator[Path]:
+def list_files(directory: Path = TOP) -> Iterator[Path]:
     """Yield the project's files: no products, no caches, nothing of version control."""
-    for entry in sorted(folder.iterdir()):
+    for entry in sorted(directory.iterdir()):
         hidden = entry.name.startswith(".") and entry.name not in HIDDEN_BUT_OURS
         if hidden or entry.name in NOT_OURS or entry == TOP / "build" or entry.is_symlink():
             continue
@@ -42,8 +42,8 @@ def list_scripts(*interpreters: str) -> Iterator[Path]:
 
 def find_tool(name: str, package: str) -> str:
     """Return the path of program `name`. Without it CI fails, and a person's test is skipped."""
-    folders = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
-    found = shutil.which(name, path=folders)
+    directories = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
+    found = shutil.which(name, path=directories)
     if found:
         return found
     missing = f"{name} is missing: install {package}, or run `make setup ALSO=test`"

@@ -17,7 +17,7 @@ DEADLINE_S = 10
 
 
 def has_ipv6() -> bool:
-    """Tell whether this machine has a default route for IPv6."""
+    """Return whether this machine has a default route for IPv6."""
     table = Path("/proc/net/ipv6_route")
     routes = [line.split() for line in table.read_text().splitlines()] if table.exists() else []
     return any(route[:2] == ["0" * 32, "00"] and route[-1] != "lo" for route in routes)

@@ -15,7 +15,7 @@ EACH_S = 60
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Give each test of this folder a shorter time than those that boot nodes."""
+    """Give each test of this directory a shorter time than those that boot nodes."""
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker(pytest.mark.timeout(EACH_S))
@@ -31,7 +31,7 @@ def _descriptors() -> dict[int, str]:
         try:
             found[int(entry.name)] = str(entry.readlink())
         except OSError:
-            continue  # the descriptor that lists the folder
+            continue  # the descriptor that lists the directory
     return found
 
 

@@ -18,11 +18,10 @@ import pytest
 from ssi.common import wire
 from ssi.common.machine import Charter, Machine
 from ssi.host.cluster.spec import ClusterSpec
-from ssi.machine.table import Row, read_rows
-from ssi.node.keepalive.record import parse_record, render_record
-from ssi.node.leveller.setting import Setting, parse_setting
-from ssi.node.migration.saved import Source, receive_head
-from ssi.node.state.keepalive import Keepalive
+from ssi.node.migration.checkpoint.saved import Source, receive_head
+from ssi.node.services.keepalive.record import parse_record, render_record
+from ssi.node.services.leveller.setting import Setting, parse_setting
+from ssi.provision.table import Row, read_rows
 
 SAMPLES = Path(__file__).parent / "format1"
 
@@ -59,7 +58,7 @@ def test_checkpoint_header():
 
 def test_keepalive_record():
     stored = (SAMPLES / "keepalive.data").read_bytes()
-    check_kept(stored, wire.encode(render_record(wire.load(Keepalive, parse_record(stored)))))
+    check_kept(stored, wire.encode(render_record(parse_record(stored))))
 
 
 @pytest.mark.parametrize(("name", "kind"), [("charter", Charter), ("machine", Machine)])

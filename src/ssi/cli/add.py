@@ -9,6 +9,7 @@ from ssi.cli import windows
 from ssi.cli.output import add_json, print_json
 from ssi.cli.request import show_phase, split_cluster
 from ssi.host.cluster import client
+from ssi.host.cluster.requests import Add
 from ssi.host.cluster.spec import choose_running
 
 
@@ -24,7 +25,7 @@ def run(args: argparse.Namespace) -> int:
     cluster, nodes = split_cluster(args.words)
     windows.check(args.console)
     place = choose_running(cluster)
-    answer = client.ask(place, {"do": "add", "nodes": nodes}, show_phase)
+    answer = client.ask(place, Add(nodes), show_phase)
     if args.json:
         print_json({"id": place.id, "nodes": answer["nodes"]})
     windows.open_windows(place.id, answer["nodes"], args.console)

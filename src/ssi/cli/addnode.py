@@ -9,33 +9,33 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import fcntl
 import ipaddress
 import os
 import subprocess
 import time
 
 from ssi import api
-from ssi.cli.create import add_machine_options, administering, read_wishes
+from ssi.cli.create import add_machine_options, administering, read_options
 from ssi.cli.output import finish_output, print_line
 from ssi.cli.progress import reporting
 from ssi.common.errors import SsiError, TimedOut
 from ssi.common.machine import Charter, Machine, Outside
 from ssi.common.nodes import MAX_NODE
+from ssi.host.disk import try_lock
 from ssi.host.paths import CHARTER
-from ssi.machine import invitation, netboot, san, system, table
-from ssi.machine.install import Installer, check_storage
-from ssi.machine.invitation import Invitation
+from ssi.provision import invitation, netboot, san, system, table
+from ssi.provision.install import Installer, check_storage
+from ssi.provision.invitation import Invitation
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    way = parser.add_mutually_exclusive_group()
-    way.add_argument("--join", metavar="CODE", type=Invitation.parse,
+    methods = parser.add_mutually_exclusive_group()
+    methods.add_argument("--join", metavar="CODE", type=Invitation.parse,
                      help="make this machine the invited node")  # fmt: skip
-    way.add_argument("--pxe", metavar="MAC", type=table.parse_mac,
+    methods.add_argument("--pxe", metavar="MAC", type=table.parse_mac,
                      help="boot the machine with this card on the interconnect; anybody on that "
                           "network can read the cluster's keys meanwhile")  # fmt: skip
-    way.add_argument("--serve", action="store_true",
+    methods.add_argument("--serve", action="store_true",
                      help="serve the boots of all such machines, without an end")  # fmt: skip
     parser.add_argument("--outside", metavar="MAC", type=table.parse_mac,
                         help="with --pxe: the card of the users' side, for DHCP")  # fmt: skip
@@ -69,7 +69,7 @@ def _invite(charter: Charter, node: int, minutes: float) -> None:
 
 
 def _boot(charter: Charter, node: int, args: argparse.Namespace) -> None:
-    bmc = read_wishes(args).bmc
+    bmc = read_options(args).bmc
     check_storage(node, shared=bool(charter.disk), has_half=False, has_bmc=bool(bmc))
     outside, initiator = args.outside and Outside(args.outside), san.read_initiator(f":node{node}")
     machine = Machine(charter, node, args.pxe, outside, bmc, initiator=initiator)
@@ -97,10 +97,8 @@ def _add(args: argparse.Namespace) -> None:
         argv = netboot.server_argv(charter, api.node_number())
         os.execvp(argv[0], argv)
     with CHARTER.open() as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise SsiError("another invitation is open") from None
+        if not try_lock(lock):
+            raise SsiError("another invitation is open")
         if args.pxe:
             _boot(charter, _choose_number(args.pxe), args)
         else:
@@ -113,8 +111,8 @@ def run(args: argparse.Namespace) -> int:
         if not args.join:
             _add(args)
             return 0
-        wishes = read_wishes(args)
+        options = read_options(args)
         with reporting() as report:
-            Installer(wishes, report).join(args.join)
+            Installer(options, report).join(args.join)
     print_line(f"After a reboot this machine is node{args.join.node}")
     return 0

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import dataclasses
 import signal
 import time
 from collections.abc import Iterator
@@ -43,7 +42,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                         help="with --machine: only the drivers that lsmod has listed")  # fmt: skip
     parser.add_argument("--suite", default="trixie", help="the root's Debian (default trixie)")
     parser.add_argument("--include", default="", metavar="PACKAGE,…", help="packages to add")
-    parser.add_argument("--recipe", type=Path, metavar="FOLDER",
+    parser.add_argument("--recipe", type=Path, metavar="DIRECTORY",
                         help="how another distribution becomes the root")  # fmt: skip
     parser.add_argument("--force", action="store_true", help="rebuild fresh images, too")
     parser.add_argument("--status", action="store_true",
@@ -52,9 +51,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _options(args: argparse.Namespace) -> BuildOptions:
-    words = args.include.replace(",", " ").split()
+    packages = args.include.replace(",", " ").split()
     return BuildOptions(
-        source=args.source, suite=args.suite, include=tuple(words), recipe=args.recipe,
+        source=args.source, suite=args.suite, include=tuple(packages), recipe=args.recipe,
         force=args.force,
     )  # fmt: skip
 
@@ -104,23 +103,15 @@ def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
     return [one for one in list_status(options) if one.name.split()[0] in SHOWN[args.what]]
 
 
-def _show_status(statuses: list[BuildStatus]) -> None:
-    rows = [
-        {"name": status.name, "size": f"{status.size / 1e6:.0f} MB",
-         "state": status.stale or "fresh"}
-        for status in statuses
-    ]  # fmt: skip
-    print_table(rows, {"name": "NAME", "state": "STATE", "size": "SIZE"})
-
-
 def run(args: argparse.Namespace) -> int:
     """Build the images, or print their status."""
     for_machines = args.machine or args.dkms or args.config or args.lsmod
     statuses = _build_for_machines(args) if for_machines else _build_images(args)
     if args.json:
-        print_json([dataclasses.asdict(status) for status in statuses])
+        print_json(statuses)
     elif args.status:
-        _show_status(statuses)
+        rows = ((one.name, one.stale or "fresh", f"{one.size / 1e6:.0f} MB") for one in statuses)
+        print_table(("NAME", "STATE", "SIZE"), rows)
     else:
         for status in statuses:
             print_line(status.path)

@@ -7,7 +7,6 @@ Running clusters are not touched, and stopped clusters keep their roots unless -
 from __future__ import annotations
 
 import argparse
-import dataclasses
 import itertools
 
 from ssi.cli.output import add_json, print_json, print_line
@@ -35,5 +34,5 @@ def run(args: argparse.Namespace) -> int:
         if not args.json:
             print_line(f"cluster {one.cluster}: removed {one.what}")
     if args.json:
-        print_json([dataclasses.asdict(one) for one in removed])
+        print_json(removed)
     return 0

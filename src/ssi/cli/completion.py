@@ -14,6 +14,7 @@ import shtab
 from ssi.cli.output import print_line
 from ssi.common.errors import SsiError
 from ssi.host.cluster.client import ask
+from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 
 SHELLS = ("bash", "zsh")
@@ -123,7 +124,7 @@ def _running_nodes() -> set[int]:
     nodes: set[int] = set()
     for place in list_running():
         with contextlib.suppress(SsiError):
-            answer = ask(place, {"do": "status"}, within_s=ANSWERS_WITHIN_S)
+            answer = ask(place, Status(), timeout_s=ANSWERS_WITHIN_S)
             nodes |= {int(node["node"]) for node in answer["nodes"]}
     return nodes
 

@@ -3,7 +3,7 @@
 
 NODE:PATH is a file of the node, any other word a file of this host (write ./a:b for a name with a
 colon). Paths of a node begin at /root. All nodes have one root: the choice of node matters only
-for node-local folders such as /run. A file appears under its name once complete. Copies belong
+for node-local directories such as /run. A file appears under its name once complete. Copies belong
 to the copying user: to root in the nodes.
 
   ssi cp notes.txt 1:                ssi cp -r project 1:/srv/
@@ -25,26 +25,27 @@ from ssi.host.cluster.spec import choose_running
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("-r", "-R", "--recursive", action="store_true",
-                        help="copy folders with their contents")  # fmt: skip
+                        help="copy directories with their contents")  # fmt: skip
     parser.add_argument("sources", metavar="SOURCE", nargs="+")
     parser.add_argument("target", metavar="TARGET")
 
 
-def split_path(word: str) -> tuple[int | None, str]:
-    """Return the node, None for this host, and the path that `word` means."""
-    place, colon, path = word.partition(":")
+def split_path(operand: str) -> tuple[int | None, str]:
+    """Return the node, None for this host, and the path that `operand` means."""
+    place, colon, path = operand.partition(":")
     if not colon or "/" in place:
-        return None, word
+        return None, operand
     if not re.fullmatch(r"(node)?[0-9]+", place):
         raise UsageError(
-            f"{word!r} names no node before the colon", hint=f"a file of this host is ./{word}"
+            f"{operand!r} names no node before the colon",
+            hint=f"a file of this host is ./{operand}",
         )
     return parse_node(place), path or "."
 
 
 def run(args: argparse.Namespace) -> int:
     """Copy the files; return 0 if all were copied."""
-    sources = [split_path(word) for word in args.sources]
+    sources = [split_path(operand) for operand in args.sources]
     to, target = split_path(args.target)
     places = {node for node, _ in sources}
     paths = [path for _, path in sources]

@@ -21,8 +21,8 @@ from ssi.cli.progress import reporting
 from ssi.common.addresses import NETWORK
 from ssi.common.errors import SsiError, UsageError
 from ssi.host.build.command import system_path
-from ssi.machine import system
-from ssi.machine.install import Installer, Wishes
+from ssi.provision import system
+from ssi.provision.install import Installer, InstallOptions
 
 
 def add_machine_options(parser: argparse.ArgumentParser) -> None:
@@ -40,12 +40,12 @@ def add_machine_options(parser: argparse.ArgumentParser) -> None:
                         help="a kernel in /boot (the newest -ssi, else the running)")  # fmt: skip
 
 
-def read_wishes(args: argparse.Namespace) -> Wishes:
+def read_options(args: argparse.Namespace) -> InstallOptions:
     """Return those options."""
     if bmc := args.bmc:
         password = os.environ.get("SSI_BMC_PASSWORD") or getpass.getpass("The BMC's password: ")
         bmc = dataclasses.replace(bmc, password=password)
-    return Wishes(args.interconnect or "", args.kernel, bmc, args.mirror, args.erase)
+    return InstallOptions(args.interconnect or "", args.kernel, bmc, args.mirror, args.erase)
 
 
 @contextlib.contextmanager
@@ -91,9 +91,9 @@ def run(args: argparse.Namespace) -> int:
         if not low <= getattr(args, name) <= high:
             raise UsageError(f"--{name} is from {low} to {high}")
     with administering():
-        wishes = read_wishes(args)
+        options = read_options(args)
         with reporting() as report:
-            Installer(wishes, report).create(
+            Installer(options, report).create(
                 args.disk, args.network, args.mtu, args.token, args.watchdog
             )
     print_line("After a reboot this machine is node1")

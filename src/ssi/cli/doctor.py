@@ -10,7 +10,6 @@ The exit status is 1 when a requirement for running or building is missing.
 from __future__ import annotations
 
 import argparse
-import dataclasses
 
 from ssi.cli.output import add_json, print_json, print_line
 from ssi.host.doctor import Check, State, examine_host
@@ -33,11 +32,10 @@ def run(args: argparse.Namespace) -> int:
         if not args.json:
             if not checks:
                 print_line(_render("State", "For", "What", "Found", "remedy"))
-            remedy = check.remedy
-            print_line(_render(check.state.value, check.need, check.name, check.found, remedy))
+            print_line(_render(check.state, check.need, check.name, check.found, check.remedy))
         checks.append(check)
     if args.json:
-        print_json([{**dataclasses.asdict(c), "state": c.state.value} for c in checks])
+        print_json(checks)
     elif command := render_install(shipped=SHIPPED.exists()):
         print_line(f"\nThis command installs the missing packages:\n{command}")
     return int(any(check.state is State.MISSING for check in checks))

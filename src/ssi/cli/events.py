@@ -19,7 +19,7 @@ from ssi.host.cluster.access import HostAccess
 from ssi.host.cluster.spec import choose_running
 from ssi.monitor.picture import Contact, Picture
 
-WITHIN_S = 30.0
+TIMEOUT_S = 30.0
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -38,11 +38,8 @@ async def _show(picture: Picture, args: argparse.Namespace) -> None:
     news: list[Event] = []
     picture.on_event = news.append
     following = asyncio.create_task(picture.run())
-    try:
-        async with asyncio.timeout(WITHIN_S):
-            await picture.changes.wait_for(lambda: picture.contact is not Contact.WAITING)
-    except TimeoutError:
-        raise TimedOut(f"no events within {WITHIN_S:.0f} s: {picture.trouble}") from None
+    if not await picture.changes.wait_within(TIMEOUT_S, lambda: picture.contact != Contact.WAITING):
+        raise TimedOut(f"no events within {TIMEOUT_S:.0f} s: {picture.trouble}")
     last = 0
     while True:
         for event in news:

@@ -63,7 +63,7 @@ def run(args: argparse.Namespace) -> int:
         argv = ["onall", "-n", fold_nodes(nodes), "--", *argv]
     manner = Manner(
         ramdisk=args.ramdisk, input=not args.no_input, terminal=args.terminal,
-        within_s=args.timeout,
+        timeout_s=args.timeout,
     )  # fmt: skip
     status = run_command(place, min(nodes), argv, manner)
     if status == NOT_FOUND and script:

@@ -14,7 +14,7 @@ import re
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -71,21 +71,16 @@ def _row(line: LogLine) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def _print_row(line: LogLine) -> None:
-    print_line(json.dumps(_row(line)))
+def _print(lines: Iterable[LogLine], *, as_json: bool) -> None:
+    for line in lines:
+        print_line(json.dumps(_row(line)) if as_json else str(line))
+    sys.stdout.flush()
 
 
-def _print_text(line: LogLine) -> None:
-    print_line(str(line))
-
-
-def _follow(history: History, since_us: int, show: Callable[[LogLine], None]) -> int:
+def _follow(history: History, since_us: int, *, as_json: bool) -> int:
     try:
         for lines in history.follow(sys.stdout.fileno()):
-            for line in lines:
-                if line.time_us >= since_us:
-                    show(line)
-            sys.stdout.flush()
+            _print((line for line in lines if line.time_us >= since_us), as_json=as_json)
     except KeyboardInterrupt:
         return INTERRUPTED
     return 0
@@ -110,8 +105,5 @@ def _show(history: History, args: argparse.Namespace, since_us: int) -> int:
     if args.json and not args.follow:
         print_json([_row(line) for line in lines])
         return 0
-    show = _print_row if args.json else _print_text
-    for line in lines:
-        show(line)
-    sys.stdout.flush()
-    return _follow(history, since_us, show) if args.follow else 0
+    _print(lines, as_json=args.json)
+    return _follow(history, since_us, as_json=args.json) if args.follow else 0

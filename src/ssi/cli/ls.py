@@ -8,11 +8,15 @@ import time
 from typing import Any
 
 from ssi.cli.output import add_json, print_json, print_line, talk
+from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.losses import Loss
+from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+
+NODE_HEADINGS = ("ID", "Node", "State", "Ring", "Quorate", "View", "Init", "Process", "Trouble")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -24,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _status(place: ClusterPlace) -> dict[str, Any]:
     try:
-        answer = ask(place, {"do": "status"})
+        answer = ask(place, Status())
     except SsiError as error:
         return _without_nodes(place, f"crashed: {error}")
     return {
@@ -50,8 +54,11 @@ def _collect(*, kept: bool) -> list[dict[str, Any]]:
     return clusters
 
 
-def _date(started: float | None) -> str:
-    return time.strftime("%b %d %Y, %H:%M:%S %Z", time.localtime(started)) if started else "-"
+def _summarize(cluster: dict[str, Any]) -> tuple[object, ...]:
+    nodes = " ".join(str(node["node"]) for node in cluster["nodes"]) or "none"
+    state, started = cluster["state"], cluster["started"]
+    date = time.strftime("%b %d %Y, %H:%M:%S %Z", time.localtime(started)) if started else "-"
+    return cluster["id"], nodes if state == "running" else state, date
 
 
 def run(args: argparse.Namespace) -> int:
@@ -68,22 +75,13 @@ def run(args: argparse.Namespace) -> int:
     from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
 
     print_line("The following clusters have been found:")
-    rows = []
-    for cluster in clusters:
-        nodes = " ".join(str(node["node"]) for node in cluster["nodes"]) or "none"
-        state = cluster["state"]
-        shown = nodes if state == "running" else state
-        rows.append({"id": str(cluster["id"]), "nodes": shown, "date": _date(cluster["started"])})
-    print_table(rows, {"id": "ID", "nodes": "Nodes", "date": "Date started"})
+    print_table(("ID", "Nodes", "Date started"), map(_summarize, clusters))
     if args.verbose:
         print_line("")
-        print_table(_list_nodes(clusters), {
-            "cluster": "ID", "node": "Node", "state": "State", "ring": "Ring", "quorate": "Quorate",
-            "view": "View", "init": "Init", "pid": "Process", "trouble": "Trouble",
-        })  # fmt: skip
+        print_table(NODE_HEADINGS, _list_nodes(clusters))
         if published := _list_published(clusters):
             print_line("")
-            print_table(published, {"cluster": "ID", "port": "Port", "target": "Leads to"})
+            print_table(("ID", "Port", "Leads to"), published)
     _print_lost(clusters)
     return 0
 
@@ -91,7 +89,7 @@ def run(args: argparse.Namespace) -> int:
 def _print_lost(clusters: list[dict[str, Any]]) -> None:
     """Print the nodes that died unexpectedly, and the command that restarts them."""
     for cluster in clusters:
-        lost = [Loss.from_message(row) for row in cluster["lost"]]
+        lost = [wire.load(Loss, row) for row in cluster["lost"]]
         if not lost:
             continue
         print_line("")
@@ -101,15 +99,11 @@ def _print_lost(clusters: list[dict[str, Any]]) -> None:
         print_line(f"`ssi add {cluster['id']} {nodes}` restarts the lost nodes")
 
 
-def _list_nodes(clusters: list[dict[str, Any]]) -> list[dict[str, str]]:
+def _list_nodes(clusters: list[dict[str, Any]]) -> list[tuple[object, ...]]:
     return [
-        {
-            "cluster": str(cluster["id"]), "node": str(node["node"]), "state": node["state"],
-            "ring": fold_nodes(node["ring"]), "quorate": "yes" if node["quorate"] else "no",
-            "view": f"{node['view']}: {fold_nodes(node['members'])}",
-            "init": "*" if node["init_node"] == node["node"] else "",
-            "pid": str(node["pid"]), "trouble": node["trouble"],
-        }
+        (cluster["id"], node["node"], node["state"], fold_nodes(node["ring"]),
+         "yes" if node["quorate"] else "no", f"{node['view']}: {fold_nodes(node['members'])}",
+         "*" if node["init_node"] == node["node"] else "", node["pid"], node["trouble"])
         for cluster in clusters
         for node in cluster["nodes"]
     ]  # fmt: skip
@@ -121,9 +115,9 @@ def describe_target(published: dict[str, Any]) -> str:
     return f"port {published['inner_port']} of {where}"
 
 
-def _list_published(clusters: list[dict[str, Any]]) -> list[dict[str, str]]:
+def _list_published(clusters: list[dict[str, Any]]) -> list[tuple[object, ...]]:
     return [
-        {"cluster": str(cluster["id"]), "port": one["port"], "target": describe_target(one)}
+        (cluster["id"], one["port"], describe_target(one))
         for cluster in clusters
         for one in cluster["published"]
-    ]  # fmt: skip
+    ]

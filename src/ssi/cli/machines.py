@@ -18,7 +18,7 @@ from ssi.cli.output import print_json, print_line
 from ssi.cli.request import ALL, read_nodes
 from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import fold_nodes
-from ssi.machine import table
+from ssi.provision import table
 
 
 def _become(*argv: str) -> NoReturn:
@@ -30,24 +30,24 @@ def _become(*argv: str) -> NoReturn:
         raise SsiError(f"{argv[0]}: {error.strerror}") from error
 
 
-def run_by_ssh(host: str, words: Sequence[str], args: argparse.Namespace) -> NoReturn:
+def run_by_ssh(host: str, arguments: Sequence[str], args: argparse.Namespace) -> NoReturn:
     """Run the verb on a node of another cluster."""
-    has_terminal = words[0] == "console" or getattr(args, "terminal", False)
+    has_terminal = arguments[0] == "console" or getattr(args, "terminal", False)
     options = ["-t"] * has_terminal + ["-n"] * getattr(args, "no_input", False)
-    _become("ssh", *options, "--", host, shlex.join(["ssi", *words]))
+    _become("ssh", *options, "--", host, shlex.join(["ssi", *arguments]))
 
 
-def find_up(words: Sequence[str]) -> set[int]:
-    """Return the nodes that `words` name; raises NodeLost unless all are up."""
+def find_up(arguments: Sequence[str]) -> set[int]:
+    """Return the nodes that `arguments` name; raises NodeLost unless all are up."""
     members = set(api.membership().members)
-    nodes = {node for word in words for node in (members if word == ALL else read_nodes(word))}
+    nodes = {node for arg in arguments for node in (members if arg == ALL else read_nodes(arg))}
     if nodes - members:
         raise NodeLost(f"node {fold_nodes(nodes - members)} is not up")
     return nodes
 
 
 def reach(node: int) -> list[str]:
-    """Return the words that run a command on `node`; root's command gets that node's /dev."""
+    """Return the arguments that run a command on `node`; root's command gets that node's /dev."""
     userland = ["nsenter", "--mount=/proc/1/root/run/userland.ns", f"--wdns={Path.cwd()}", "--"]
     return ["onnode", str(node), "--", *([] if os.getuid() else userland)]
 
@@ -71,10 +71,7 @@ def _list(args: argparse.Namespace) -> int:
         return 0
     from ssi.cli.table import print_table  # noqa: PLC0415 - the other verbs need not load rich
 
-    print_table(
-        [{key: str(value) for key, value in row.items()} for row in rows],
-        {"node": "Node", "state": "State", "address": "Interconnect", "mac": "Card"},
-    )
+    print_table(("Node", "State", "Interconnect", "Card"), (row.values() for row in rows))
     return 0
 
 

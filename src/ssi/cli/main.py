@@ -80,33 +80,35 @@ def make_parser(only: str | None = None) -> argparse.ArgumentParser:
     return parser
 
 
-def _check_verb(words: Sequence[str]) -> None:
-    """Raise UsageError for a first word that is no verb; argparse would only list them all."""
-    if words and not words[0].startswith("-") and words[0] not in VERBS:
-        near = [ELSEWHERE[words[0]]] if words[0] in ELSEWHERE else []
-        near = near or difflib.get_close_matches(words[0], VERBS, n=1)
+def _check_verb(arguments: Sequence[str]) -> None:
+    """Raise UsageError for a first argument that is no verb; argparse would only list them all."""
+    if arguments and not arguments[0].startswith("-") and arguments[0] not in VERBS:
+        near = [ELSEWHERE[arguments[0]]] if arguments[0] in ELSEWHERE else []
+        near = near or difflib.get_close_matches(arguments[0], VERBS, n=1)
         raise UsageError(
-            f"there is no verb {words[0]!r}",
+            f"there is no verb {arguments[0]!r}",
             hint=f"did you mean `ssi {near[0]}`?" if near else "`ssi -h` lists them",
         )
 
 
-def _translate(words: Sequence[str]) -> list[str]:
-    """Return `words` with the forms that argparse cannot read rewritten: help VERB, kill -9."""
-    match words:
+def _translate(arguments: Sequence[str]) -> list[str]:
+    """Return `arguments` with the forms that argparse cannot read rewritten: help VERB, kill -9."""
+    match arguments:
         case ["help", *verb]:
             return [*verb[:1], "-h"]
         case ["kill", *rest]:
-            return ["kill", *(re.sub("^-([0-9]+|[A-Z][A-Z0-9]+)$", r"-s\1", word) for word in rest)]
-    return list(words)
+            return ["kill", *(re.sub("^-([0-9]+|[A-Z][A-Z0-9]+)$", r"-s\1", arg) for arg in rest)]
+    return list(arguments)
 
 
-def _run(words: Sequence[str]) -> int:
-    skipped = 0 if not words or not words[0].startswith("-H") else 1 + (words[0] == "-H")
-    rest = _translate(words[skipped:])
-    words = [*words[:skipped], *rest]
+def _run(arguments: Sequence[str]) -> int:
+    skipped = (
+        0 if not arguments or not arguments[0].startswith("-H") else 1 + (arguments[0] == "-H")
+    )
+    rest = _translate(arguments[skipped:])
+    arguments = [*arguments[:skipped], *rest]
     _check_verb(rest)
-    args = make_parser(rest[0] if rest and rest[0] in VERBS else None).parse_args(words)
+    args = make_parser(rest[0] if rest and rest[0] in VERBS else None).parse_args(arguments)
     if args.H or CHARTER.exists():
         from ssi.cli import machines  # noqa: PLC0415 - virtual clusters need not load the module
 
@@ -118,11 +120,11 @@ def _run(words: Sequence[str]) -> int:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command; return its exit status."""
-    words = sys.argv[1:] if argv is None else argv
+    arguments = sys.argv[1:] if argv is None else argv
     if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:  # see __main__
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        status = _run(words)
+        status = _run(arguments)
         finish_output()
     except SsiError as error:
         sys.stderr.write(f"ssi: {error}\n")

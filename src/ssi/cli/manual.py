@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The host's manual pages. `make install` runs `python -m ssi.cli.manual FOLDER`."""
+"""The host's manual pages. `make install` runs `python -m ssi.cli.manual DIRECTORY`."""
 
 from __future__ import annotations
 

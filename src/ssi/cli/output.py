@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import argparse
+import dataclasses
 import json
 import os
 import sys
@@ -22,8 +23,8 @@ def add_json(parser: argparse.ArgumentParser) -> None:
 
 
 def print_json(result: object) -> None:
-    """Print `result` as JSON."""
-    print_line(json.dumps(result, indent=2))
+    """Print `result` as JSON; the keys of a data class are its fields' names."""
+    print_line(json.dumps(result, indent=2, default=dataclasses.asdict))
 
 
 def print_line(text: str) -> None:

@@ -9,20 +9,15 @@ On a terminal, commands are truncated to fit.
 from __future__ import annotations
 
 import argparse
-import dataclasses
 
 from ssi.cli.output import add_json, print_json, talk
 from ssi.cli.table import print_table
 from ssi.common.textfile import make_printable
-from ssi.host.cluster.processes import list_processes
+from ssi.host.cluster.processes import Process, list_processes
 from ssi.host.cluster.spec import choose_running, parse_cluster
 
-HEADINGS = {
-    "pid": "PID", "ppid": "PPID", "node": "NODE", "user": "USER", "state": "STAT", "time": "TIME",
-    "command": "COMMAND",
-}  # fmt: skip
-
-NUMBERS = {"pid", "ppid", "node", "time"}
+HEADINGS = ("PID", "PPID", "NODE", "USER", "STAT", "TIME", "COMMAND")
+NUMBERS = {"PID", "PPID", "NODE", "TIME"}
 
 UNAVAILABLE = 69
 
@@ -35,25 +30,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def render_time(time_s: float) -> str:
-    """Return a time of a processor as ps shows it: minutes and seconds."""
+    """Return a time of a CPU as ps shows it: minutes and seconds."""
     minutes, seconds = divmod(int(time_s), 60)
     return f"{minutes}:{seconds:02}"
+
+
+def _list_cells(one: Process) -> tuple[object, ...]:
+    time, command = render_time(one.time_s), make_printable(one.command)
+    return one.pid, one.ppid, one.node, one.user, one.state, time, command
 
 
 def run(args: argparse.Namespace) -> int:
     """List the processes; return 69 if a node does not answer."""
     place = choose_running(args.cluster)
     found, silent = list_processes(place, everything=args.all)
-    rows = [dataclasses.asdict(process) for process in found]
     if args.json:
-        print_json(rows)
+        print_json(found)
     else:
-        print_table(
-            [{**{key: str(value) for key, value in row.items()},
-              "time": render_time(row["time_s"]),
-              "command": make_printable(row["command"])} for row in rows],
-            HEADINGS, numbers=NUMBERS, cut=True,
-        )  # fmt: skip
+        print_table(HEADINGS, map(_list_cells, found), numbers=NUMBERS, cut=True)
     for node, why in silent.items():
         talk(f"ssi: node{node}: {why}")
     return UNAVAILABLE if silent else 0

@@ -19,6 +19,7 @@ from ssi.cli.output import add_json, print_json, print_line
 from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
 from ssi.host.cluster.client import ask
+from ssi.host.cluster.requests import Publish, Status
 from ssi.host.cluster.spec import choose_running, parse_cluster
 from ssi.host.net.published import Published
 
@@ -54,8 +55,8 @@ def run(args: argparse.Namespace) -> int:
                 hint="ports that lead to a node are given to `ssi start`",
             )
         Published.from_text(text)
-    request = {"do": "publish", "ports": ports, "remove": args.remove}
-    answer = ask(choose_running(cluster), request if ports else {"do": "status"})
+    request = Publish(ports, args.remove)
+    answer = ask(choose_running(cluster), request if ports else Status())
     if args.json:
         print_json(answer["published"])
     elif not ports:

@@ -16,7 +16,7 @@ from ssi.cli.progress import reporting
 from ssi.common import wire
 from ssi.common.calling import call
 from ssi.common.machine import FILE, Machine
-from ssi.machine import grub, netboot, root, system, table
+from ssi.provision import grub, netboot, root, system, table
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -28,8 +28,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _renew_entry(kernel: str) -> None:
     machine = wire.load(Machine, wire.decode(Path(f"/proc/1/root{FILE}").read_bytes()))
     if device := table.read_rows()[machine.node].device:
-        with grub.opened(device) as folder:
-            grub.add_entry(machine, kernel, folder)
+        with grub.opened(device) as directory:
+            grub.add_entry(machine, kernel, directory)
     else:
         netboot.add_files(machine, kernel)
 

@@ -27,7 +27,9 @@ def cluster_option(parser: argparse.ArgumentParser) -> None:
 
 def list_nodes(place: ClusterPlace) -> set[int]:
     """Return the nodes of a cluster that run."""
-    answer = client.ask(place, {"do": "status"})
+    from ssi.host.cluster.requests import Status  # noqa: PLC0415 - `ssi exec` rarely needs it
+
+    answer = client.ask(place, Status())
     return {get_int(node, "node", 1, MAX_NODE) for node in get_objects(answer, "nodes")}
 
 
@@ -40,33 +42,33 @@ def require_node(place: ClusterPlace, node: int) -> None:
         )
 
 
-def take_cluster(words: Sequence[str]) -> tuple[int | None, Sequence[str]]:
-    """Return the cluster that the first word names, if it names one, and the words for nodes.
+def take_cluster(operands: Sequence[str]) -> tuple[int | None, Sequence[str]]:
+    """Return the cluster that the first operand names, if it names one, and the operands for nodes.
 
     A cluster number has five digits, a node's not.
     """
-    if words and re.fullmatch("[0-9]{5}", words[0]):
-        return parse_cluster(words[0]), words[1:]
-    return None, words
+    if operands and re.fullmatch("[0-9]{5}", operands[0]):
+        return parse_cluster(operands[0]), operands[1:]
+    return None, operands
 
 
-def split_cluster(words: Sequence[str]) -> tuple[int | None, list[int]]:
+def split_cluster(operands: Sequence[str]) -> tuple[int | None, list[int]]:
     """Parse ``[CLUSTER] NODE…``; ``all`` means the running nodes."""
-    cluster, words = take_cluster(words)
-    if not words:
+    cluster, operands = take_cluster(operands)
+    if not operands:
         raise UsageError("no node is named", hint="say for example `4 5` or `4-6`")
     nodes: set[int] = set()
-    for word in words:
-        nodes |= list_nodes(choose_running(cluster)) if word == ALL else read_nodes(word)
+    for operand in operands:
+        nodes |= list_nodes(choose_running(cluster)) if operand == ALL else read_nodes(operand)
     return cluster, sorted(nodes)
 
 
-def read_nodes(word: str) -> frozenset[int]:
-    """Return the nodes that `word` names: ``1``, ``node1``, ``1-3,7``."""
-    return parse_nodes(word) if {"-", ","} & set(word) else frozenset({parse_node(word)})
+def read_nodes(operand: str) -> frozenset[int]:
+    """Return the nodes that `operand` names: ``1``, ``node1``, ``1-3,7``."""
+    return parse_nodes(operand) if {"-", ","} & set(operand) else frozenset({parse_node(operand)})
 
 
 def show_phase(message: Message) -> None:
-    """Tell the user when a node is up."""
+    """Notify the user when a node is up."""
     if message.get("is") == "phase" and message.get("phase") == "ready":
         talk(f"node{message.get('node')} is up")

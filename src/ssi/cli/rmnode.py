@@ -18,7 +18,7 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import parse_node
 from ssi.host.build.plan import remove
 from ssi.host.paths import CHARTER
-from ssi.machine import grub, netboot, table
+from ssi.provision import grub, netboot, table
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -42,7 +42,7 @@ def _remove(node: int, *, gone: bool) -> None:
             f"node{node} is down, and keeps its boot entry",
             hint="run `ssi rmnode` in that machine's own system, and then give --gone here",
         )
-    remove(netboot.FOLDER / f"node{node}")
+    remove(netboot.DIRECTORY / f"node{node}")
     table.replace_row(node, None)
     print_line(f"node{node} is no longer a machine of the cluster")
     finish_output()
@@ -56,8 +56,8 @@ def run(args: argparse.Namespace) -> int:
         if args.node:
             _remove(args.node, gone=args.gone)
         elif args.device:
-            with grub.opened(args.device) as folder:
-                grub.remove_entry(folder)
+            with grub.opened(args.device) as directory:
+                grub.remove_entry(directory)
         elif CHARTER.exists():
             raise UsageError("no node is named", hint="`ssi ls` lists the nodes")
         else:

@@ -16,7 +16,7 @@ from ssi.common.sizes import parse_number
 from ssi.common.totem import TOKEN_MS
 from ssi.host.build.artifacts import BuildOptions, find_artifacts, is_current, list_status
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
-from ssi.host.cluster.spec import FIRST_ID, parse_cluster
+from ssi.host.cluster.spec import FIRST_ID, ClusterSpec, parse_cluster
 from ssi.host.config import Config, parse_setting, read_config
 from ssi.host.net.published import parse_published
 from ssi.host.packages import require_packages
@@ -30,7 +30,7 @@ MIRROR_MB = 400
 SWAP_MB = 64
 LARGE = 16
 LARGE_TOKEN_MS = 5000
-"""So many kernels share few processors: while they boot, some are silent for seconds."""
+"""So many kernels share few CPUs: while they boot, some are silent for seconds."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -103,18 +103,17 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
         _build_images()
     built = find_artifacts()
     ramdisk = _image(args.initrd, config.ramdisk, built.ramdisk, "ramdisk")
-    return StartRequest(
-        nodes=tuple(range(1, count + 1)),
-        kernel=_image(args.kernel, config.kernel, built.kernel, "kernel"),
-        ramdisk=ramdisk,
-        root=_image(args.root, config.root, built.root, "root"),
-        cluster=find_free_cluster() if args.new else args.cluster,
-        memory_mib=memory, disks=args.disks, swap_mib=swap,
+    kernel = _image(args.kernel, config.kernel, built.kernel, "kernel")
+    root = _image(args.root, config.root, built.root, "root")
+    spec = ClusterSpec(
+        id=find_free_cluster() if args.new else args.cluster, kernel=kernel, ramdisk=ramdisk,
+        root_source="", memory_mib=memory, disks=args.disks, swap_mib=swap,
         token_ms=token or (TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS),
-        fresh=args.fresh, publish=tuple(args.publish), guarded=args.guarded or config.guarded,
+        publish=tuple(args.publish), guarded=args.guarded or config.guarded,
         addresses=tuple(dict.fromkeys(args.address or [CLUSTER_ADDRESS])),
-        software=built.software if ramdisk == built.ramdisk else None,
     )  # fmt: skip
+    software = built.software if ramdisk == built.ramdisk else None
+    return StartRequest(tuple(range(1, count + 1)), spec, root, args.fresh, software)
 
 
 def run(args: argparse.Namespace) -> int:

@@ -19,6 +19,7 @@ from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.processes import list_ready
 from ssi.host.cluster.remote import Manner, run_command
+from ssi.host.cluster.requests import Remove
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.cluster.stopping import stop_cluster
 
@@ -49,7 +50,7 @@ def run(args: argparse.Namespace) -> int:
         killed = _stop_nodes(place, nodes, args.timeout and float(args.timeout))
     else:
         what = f"Cluster {place.id}"
-        killed = stop_cluster(place, within_s=int(args.timeout or CLUSTER_S))
+        killed = stop_cluster(place, timeout_s=int(args.timeout or CLUSTER_S))
     if killed:
         talk(f"killed, as they did not leave in time: node {fold_nodes(killed)}")
     if args.json:
@@ -59,7 +60,7 @@ def run(args: argparse.Namespace) -> int:
     return 1 if some and killed else 0
 
 
-def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | None) -> list[int]:
+def _stop_nodes(place: ClusterPlace, nodes: Collection[int], timeout_s: float | None) -> list[int]:
     """Stop some nodes; return the nodes that had to be killed."""
     killed = []
     for node in nodes:
@@ -68,7 +69,7 @@ def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | N
             raise SsiError("no other node is up", hint="`ssi stop` without a node stops all")
         argv = ["clusternode_shutdown", str(node)]
         try:
-            status = run_command(place, others[0], argv, Manner(input=False, within_s=within_s))
+            status = run_command(place, others[0], argv, Manner(input=False, timeout_s=timeout_s))
         except TimedOut as error:
             status = error.exit_status
         if status == TimedOut.exit_status or (status and node not in list_nodes(place)):
@@ -77,5 +78,5 @@ def _stop_nodes(place: ClusterPlace, nodes: Collection[int], within_s: float | N
             raise SsiError(f"node{node} has not been stopped", hint="`ssi rm` kills a node")
         # A node that has left may not have powered off yet.
         with contextlib.suppress(NodeLost):
-            ask(place, {"do": "rm", "nodes": [node]})
+            ask(place, Remove([node]))
     return killed

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from rich.cells import cell_len, chop_cells
 from rich.console import Console
@@ -13,41 +13,28 @@ from rich.table import Table
 from ssi.cli.output import print_line
 
 
-def _width(rows: Sequence[Mapping[str, str]], headings: Mapping[str, str]) -> int:
-    return sum(
-        2 + max([cell_len(heading), *(cell_len(row[key]) for row in rows)])
-        for key, heading in headings.items()
-    )
-
-
-def _cut_last(
-    rows: Sequence[Mapping[str, str]], headings: Mapping[str, str], width: int
-) -> Sequence[Mapping[str, str]]:
-    """Return `rows` with as much of the last column as has room in a table of `width`."""
-    *others, last = headings
-    room = max(len(headings[last]), width - _width(rows, {key: headings[key] for key in others}))
-    return [{**row, last: next(iter(chop_cells(row[last], room)), "")} for row in rows]
-
-
 def print_table(
-    rows: Sequence[Mapping[str, str]], headings: Mapping[str, str], *,
+    headings: Sequence[str], rows: Iterable[Iterable[object]], *,
     numbers: Collection[str] = (), cut: bool = False,
 ) -> None:  # fmt: skip
-    """Print `rows`, the columns being the keys of `headings`, in their order.
+    """Print `rows` below `headings`.
 
     The columns in `numbers` are right-aligned. With `cut`, the last column is truncated to fit
     the terminal.
     """
+    lines = [[str(cell) for cell in row] for row in rows]
+    widths = [2 + max(map(cell_len, column)) for column in zip(headings, *lines, strict=True)]
     if cut and sys.stdout.isatty():
-        rows = _cut_last(rows, headings, Console().width)
+        space = max(len(headings[-1]), Console().width - sum(widths[:-1]))
+        lines = [[*cells, next(iter(chop_cells(last, space)), "")] for *cells, last in lines]
     table = Table(box=None, pad_edge=False, header_style="bold")
-    for key, heading in headings.items():
-        table.add_column(heading, justify="right" if key in numbers else "left")
-    for row in rows:
-        table.add_row(*(row[key] for key in headings))
+    for heading in headings:
+        table.add_column(heading, justify="right" if heading in numbers else "left")
+    for cells in lines:
+        table.add_row(*cells)
     # Rows must not wrap: off a terminal, and for a long list of nodes, the table is as wide as its
     # contents. rich must not interpret text in brackets or between colons.
-    width = max(80, Console().width, _width(rows, headings))
+    width = max(80, Console().width, sum(widths))
     console = Console(highlight=False, markup=False, emoji=False, width=width)
     with console.capture() as printed:
         console.print(table)

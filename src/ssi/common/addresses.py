@@ -41,7 +41,7 @@ full trip through both kernels. 32000 bytes and the kernel's own headers just fi
 
 
 def is_ipv6(address: str) -> bool:
-    """Tell whether `address` is an IPv6 address."""
+    """Return whether `address` is an IPv6 address."""
     return ":" in address
 
 
@@ -53,7 +53,7 @@ def pack(address: str) -> bytes:
 
 
 def is_cluster_address(text: str) -> bool:
-    """Tell whether `text` is valid as a cluster address."""
+    """Return whether `text` is valid as a cluster address."""
     matched = re.fullmatch(rf"(?:192\.168\.50\.|{NETWORK6})([12][0-9]{{2}})", text, re.ASCII)
     return matched is not None and 128 <= int(matched[1]) <= 252
 
@@ -85,7 +85,7 @@ def node_name(node: int) -> str:
 
 
 def wire_argument(node: int, fd: int) -> str:
-    """Return the word for a UML kernel's command line that makes `fd` its interface vec0.
+    """Return the parameter for a UML kernel's command line that makes `fd` its interface vec0.
 
     depth: 64 is the most the driver takes without complaint.  gro=0: GRO only enlarges receive
     buffers to 64 KiB, for frames that cannot arrive here.  Not vec=0: without its queue the driver

@@ -2,7 +2,7 @@
 """The arbiter decides which nodes may mount, which nodes vote, and which nodes die in a split.
 
 corosync suspects a death, a kill confirms the death. The rules, with their reasons, are in
-docs/decisions/quorum.md. The arbiter does no I/O: the supervisor of virtual nodes, or the warden of
+docs/internals/quorum.md. The arbiter does no I/O: the supervisor of virtual nodes, or the warden of
 a machine, reports events and gets decisions.
 """
 
@@ -12,19 +12,21 @@ import dataclasses
 import enum
 from collections.abc import Mapping
 
+from ssi.common.hostmessages import Admit, Vote
+
 
 class Order(enum.Enum):
-    """An order from the arbiter to a node."""
+    """An order from the arbiter to a node; its value is the message."""
 
-    ADMIT = "admit"  # start the locks and mount the root
-    VOTE = "vote"  # take a vote now, before the root is mounted
+    ADMIT = Admit()
+    VOTE = Vote()
 
 
 class Verdict(enum.Enum):
     """The answer to a request to fence."""
 
     KILL = "kill"  # the victim
-    WAIT = "wait"  # the other side of a split may say more soon
+    WAIT = "wait"  # the other side of a split may report more soon
     DEAD = "dead"  # the victim died earlier, and a new node has its number
     LOSE = "lose"  # the requester is on the losing side of a split
 
@@ -58,12 +60,12 @@ class Arbiter:
             self._nodes[node].condemned = True
 
     def saw(self, node: int, members: frozenset[int]) -> None:
-        """`node` says that its ring has these members."""
+        """`node` reports that its ring has these members."""
         if node in self._nodes:
             self._nodes[node].ring = members
 
     def admitted(self, node: int) -> None:
-        """`node` says that its own warden has admitted it."""
+        """`node` reports that its own warden has admitted it."""
         self._nodes[node].admitted = True
 
     def mounted(self, node: int) -> None:
@@ -80,11 +82,11 @@ class Arbiter:
         return frozenset(n for n in self.voters - {dead} if dead in self._nodes[n].ring)
 
     def is_standing(self, node: int) -> bool:
-        """Tell whether `node` lives, and is not being killed."""
+        """Return whether `node` lives, and is not being killed."""
         return node in self._nodes and not self._nodes[node].condemned
 
     def has_locks(self, node: int) -> bool:
-        """Tell whether `node` stands and was admitted."""
+        """Return whether `node` stands and was admitted."""
         return self.is_standing(node) and self._nodes[node].admitted
 
     def with_rings(self, rings: Mapping[int, frozenset[int]]) -> Arbiter:
@@ -147,8 +149,8 @@ class Arbiter:
         """Decide on `requester` asking for `victim` to be killed. The loser is condemned at once.
 
         The largest side of a split lives; of equal sides, that with the lowest node. A side that
-        may lose waits until the others have said that they miss the requester (a split) or, with
-        `final`, until they had time enough to say so and did not (they hang, and are the victims).
+        may lose waits until the others report that they miss the requester (a split) or, with
+        `final`, until they had time enough to do so and did not (they hang, and are the victims).
         """
         if victim not in self._nodes:
             return Verdict.KILL  # the victim is dead already
@@ -187,7 +189,7 @@ class Arbiter:
 
 
 def _beats(side: frozenset[int], other: frozenset[int]) -> bool:
-    """Tell whether `side` lives, and not `other`. They may overlap while reports are late."""
+    """Return whether `side` lives, and not `other`. They may overlap while reports are late."""
     if len(side) != len(other):
         return len(side) > len(other)
     return min(side, default=0) < min(other, default=0)

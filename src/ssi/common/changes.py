@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 
 class Changes:
-    """Waiting tasks recheck their conditions each time `tell` is called."""
+    """Waiting tasks recheck their conditions each time `notify` is called."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Wake all waiting tasks."""
         self._event.set()
         self._event = asyncio.Event()
@@ -22,6 +22,15 @@ class Changes:
         """Wait until `true()` holds; check the condition now and after every change."""
         while not true():
             await self.wait()
+
+    async def wait_within(self, timeout_s: float | None, true: Callable[[], bool]) -> bool:
+        """Wait as `wait_for` does; return False if the time is up first."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self.wait_for(true)
+        except TimeoutError:
+            return False
+        return True
 
     async def wait(self) -> None:
         """Wait for the next change."""

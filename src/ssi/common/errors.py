@@ -29,6 +29,13 @@ class UsageError(SsiError):
     exit_status = 2
 
 
+class Denied(SsiError):
+    """The caller may not do this (EX_NOPERM)."""
+
+    code = "denied"
+    exit_status = 77
+
+
 class NodeLost(SsiError):
     """A node died, or could not be reached, while it was needed (EX_UNAVAILABLE)."""
 

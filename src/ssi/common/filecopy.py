@@ -36,11 +36,11 @@ MODE = 0o1777
 
 
 class CopyError(Exception):
-    """A copy that cannot begin or go on."""
+    """A copy that cannot begin or continue."""
 
 
 def name_copy(path: str, start: str) -> str:
-    """Return the name under which `path` is sent; both ends can tell it without the file."""
+    """Return the name under which `path` is sent; both ends can derive it without the file."""
     return Path(os.path.normpath(Path(start, path))).name or "root"
 
 
@@ -58,9 +58,9 @@ class Copy:
         self.failed = False
 
     def complain(self, path: object, why: object) -> None:
-        """Say that `path` was not copied."""
+        """Report that `path` was not copied."""
         if isinstance(why, BrokenPipeError):
-            raise why  # the other end has gone, and has said why
+            raise why  # the other end has gone, and has reported why
         reason = (why.strerror if isinstance(why, OSError) else None) or why
         report(self._name, f"{path}: {reason}")
         self.failed = True
@@ -80,7 +80,7 @@ class Copy:
                     # A link given as an argument is followed.
                     target = Path(path).resolve(strict=True)
                     if target.is_dir() and not recursive:
-                        self.complain(path, "is a folder; -r copies it with its contents")
+                        self.complain(path, "is a directory; -r copies it with its contents")
                     else:
                         self._send(archive, target, name)
                 except OSError as error:
@@ -118,7 +118,7 @@ class Copy:
             except BrokenPipeError:
                 raise
             except OSError as error:
-                # The stream is in the midst of this file: the other end must not go on.
+                # The stream is in the midst of this file: the other end must not continue.
                 raise CopyError(f"{path}: the file changed while it was read ({error})") from error
 
     # -- the receiver --------------------------------------------------------------------------
@@ -127,14 +127,14 @@ class Copy:
         self, stream: IO[bytes], target: str, *, several: bool,
         asked: Collection[str] | None = None, recursive: bool = True,
     ) -> None:  # fmt: skip
-        """Unpack `stream`: below `target` if that is a folder, else as `target`.
+        """Unpack `stream`: below `target` if that is a directory, else as `target`.
 
         A sender that is not trusted may send only the names in `asked`.
         """
         inside = Path(target).is_dir()
         if not inside and (several or target.endswith("/")):
-            raise CopyError(f"{target}: there is no such folder")
-        folders: list[tuple[Path, tarfile.TarInfo]] = []
+            raise CopyError(f"{target}: there is no such directory")
+        directories: list[tuple[Path, tarfile.TarInfo]] = []
         try:
             with tarfile.open(fileobj=stream, mode="r|", bufsize=BLOCK) as archive:
                 for member in archive:
@@ -142,7 +142,7 @@ class Copy:
                         raise CopyError(f"{member.name!r} is no name that was asked for")
                     path = _place(member.name, Path(target), inside=inside)
                     try:
-                        self._make(archive, member, path, folders)
+                        self._make(archive, member, path, directories)
                     except OSError as error:
                         self.complain(path, error)
             while stream.read(BLOCK):  # the sender may still be writing the archive's padding
@@ -150,22 +150,23 @@ class Copy:
         except (tarfile.TarError, EOFError) as error:
             raise CopyError(f"the copy was interrupted ({error})") from error
         finally:
-            # Folders last: creating a file changes the folder's time, and needs write permission.
-            for path, member in reversed(folders):
+            # Directories last: creating a file changes the directory's time, and needs write
+            # permission.
+            for path, member in reversed(directories):
                 with contextlib.suppress(OSError):
                     _settle(path, member)
 
     def _make(
         self, archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path,
-        folders: list[tuple[Path, tarfile.TarInfo]],
+        directories: list[tuple[Path, tarfile.TarInfo]],
     ) -> None:  # fmt: skip
         if member.isdir():
-            if not _is_folder(path):
+            if not _is_directory(path):
                 path.mkdir(0o700)
-            folders.append((path, member))
+            directories.append((path, member))
             return
-        if _is_folder(path):
-            self.complain(path, "a folder has this name")
+        if _is_directory(path):
+            self.complain(path, "a directory has this name")
             return
         partial = path.with_name(f"{PARTIAL}{secrets.token_hex(6)}")
         try:
@@ -216,8 +217,8 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, partial: Path) -> 
                 view = view[file.write(view) :]
 
 
-def _is_folder(path: Path) -> bool:
-    """Tell whether `path` itself is a folder, and not a link, which may lead anywhere."""
+def _is_directory(path: Path) -> bool:
+    """Return whether `path` itself is a directory, and not a link, which may lead anywhere."""
     return path.is_dir() and not path.is_symlink()
 
 
@@ -228,8 +229,8 @@ def _place(name: str, target: Path, *, inside: bool) -> Path:
         raise CopyError(f"{name!r} is no name that was asked for")
     path = target / first if inside else target
     for other in others:
-        if not _is_folder(path):
-            raise CopyError(f"{path}: is no folder")
+        if not _is_directory(path):
+            raise CopyError(f"{path}: is no directory")
         path /= other
     return path
 

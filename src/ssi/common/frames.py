@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: LGPL-2.1-or-later
 """How programs of a node's userland talk to its daemon: one request, then frames both ways.
 
-docs/protocol.md has the format; native/local.h is the same in C. All numbers are little-endian.
+docs/internals/protocol.md has the format; native/lib/local.h is the same in C.
+All numbers are little-endian.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from collections.abc import Iterator, Sequence
 
 from ssi.common.errors import ProtocolError
 
-FOLDER = "/run/ssi"
-"""The socket's folder in the userland; where it is missing, there is no cluster."""
+DIRECTORY = "/run/ssi"
+"""The socket's directory in the userland; where it is missing, there is no cluster."""
 
 SOCKET_NAME = "ssid.sock"
 
@@ -57,12 +58,12 @@ class Given(enum.IntEnum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Call:
-    """A program's request: its own arguments, environment, working folder and umask."""
+    """A program's request: its own arguments, environment, working directory and umask."""
 
     argv: tuple[str, ...]
     environment: dict[str, str]
     cwd: str
-    """Empty if the folder is gone."""
+    """Empty if the directory is gone."""
     umask: int
 
 
@@ -95,7 +96,9 @@ def parse_call(body: bytes) -> Call:
         raise ProtocolError(f"a request of version {version}")
     strings = body[_FIELDS.size : -1].split(b"\0")
     if argc < 1 or argc + envc + 1 != len(strings):
-        raise ProtocolError(f"{len(strings)} strings, but {argc} and {envc} and a folder are said")
+        raise ProtocolError(
+            f"{len(strings)} strings, but {argc} and {envc} and a directory are said"
+        )
     if umask > 0o777:
         raise ProtocolError(f"umask {umask:#o}")
     texts = [os.fsdecode(string) for string in strings]

@@ -13,7 +13,7 @@ from ssi.common.errors import ProtocolError
 
 logger = logging.getLogger(__name__)
 
-LAST_WORDS_S = 2.0
+DRAIN_S = 2.0
 READ_BYTES = 256 * 1024
 
 
@@ -26,7 +26,7 @@ class Line:
         self.size = 0
         """Bytes of the message that was received last."""
 
-    def post(self, message: Mapping[str, object]) -> None:
+    def post(self, message: Mapping[str, object] | wire.Record) -> None:
         """Send `message` without waiting; for small, infrequent messages."""
         if not self._writer.is_closing():
             self._writer.write(wire.encode(message))
@@ -35,7 +35,7 @@ class Line:
         """Return how many bytes wait to be sent."""
         return self._writer.transport.get_write_buffer_size()
 
-    async def send(self, message: Mapping[str, object]) -> None:
+    async def send(self, message: Mapping[str, object] | wire.Record) -> None:
         """Send `message`, and wait while too much is under way."""
         self.post(message)
         with contextlib.suppress(ConnectionError):
@@ -89,7 +89,7 @@ class Line:
         await asyncio.sleep(0)
         with contextlib.suppress(OSError, TimeoutError):
             self._writer.write_eof()
-            async with asyncio.timeout(LAST_WORDS_S):
+            async with asyncio.timeout(DRAIN_S):
                 while await self._reader.read(wire.MAX_LINE):
                     pass
         self._writer.close()

@@ -38,10 +38,10 @@ _NUMBERS = struct.Struct("<HH")
 class Kind(enum.IntEnum):
     """The kinds of packets."""
 
-    WORDS = 1
-    """A part of the command's words, each of which ends with a NUL."""
+    ARGV = 1
+    """A part of the command's arguments, each of which ends with a NUL."""
     RUN = 2
-    """Run the command of the preceding WORDS; the data is a JSON object of options."""
+    """Run the command of the preceding ARGV; the data is a JSON object of options."""
     STDIN = 3
     """Input; an empty packet means end of file."""
     STDOUT = 4
@@ -136,18 +136,18 @@ class Used:
 
 def encode_run(argv: Sequence[str], how: Mapping[str, object]) -> bytes:
     """Return the packets that have `argv` run; `how` is for the node."""
-    words = b"".join(os.fsencode(word) + b"\0" for word in argv)
-    starts = range(0, len(words), MAX_DATA)
-    parts = [Packet(Kind.WORDS, 0, words[start : start + MAX_DATA]).encode() for start in starts]
+    arguments = b"".join(os.fsencode(argument) + b"\0" for argument in argv)
+    starts = range(0, len(arguments), MAX_DATA)
+    parts = [Packet(Kind.ARGV, 0, arguments[start : start + MAX_DATA]).encode() for start in starts]
     return b"".join([*parts, encode_object(Kind.RUN, how)])
 
 
-def parse_words(data: bytes) -> list[str]:
-    """Return the words in the data of all packets WORDS, or raise ProtocolError."""
-    *words, rest = data.split(b"\0")
-    if rest or not words:
+def parse_argv(data: bytes) -> list[str]:
+    """Return the arguments in the data of all ARGV packets, or raise ProtocolError."""
+    *arguments, rest = data.split(b"\0")
+    if rest or not arguments:
         raise ProtocolError("the command's words do not end")
-    return [os.fsdecode(word) for word in words]
+    return [os.fsdecode(argument) for argument in arguments]
 
 
 def encode_object(kind: Kind, fields: Mapping[str, object], number: int = 0) -> bytes:

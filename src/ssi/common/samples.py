@@ -19,7 +19,7 @@ class Usage:
 
     loadavg: float
     cpu: Natural
-    """Per cent of all processors of the node."""
+    """Per cent of all CPUs of the node."""
     used_kib: Natural
     total_kib: Natural
     disk: Natural
@@ -48,7 +48,7 @@ class Process:
     uid: Natural
     state: str
     cpu: Natural
-    """Per cent of one processor."""
+    """Per cent of one CPU."""
     memory_kib: Natural
     pinned: bool
     command: str

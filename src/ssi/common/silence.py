@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 
 LISTEN_S = 0.5
-"""A witness listens so long for each report, so a report proves no longer a silence."""
+"""How long a witness listens for one report, which is all the silence that a report proves."""
 
 STEP_S = 1.5
 """The most that one report counts. A longer gap means that the witness or the host stood still."""

@@ -18,7 +18,7 @@ class Tail:
     def __init__(self, path: Path, *, at_end: bool = False) -> None:
         """With `at_end`, skip the file's present contents."""
         self._path = path
-        self._begun = b""
+        self._partial = b""
         self._file = self._open()
         if at_end and self._file:
             self._file.seek(0, os.SEEK_END)
@@ -40,7 +40,7 @@ class Tail:
             return b""
         if os.fstat(self._file.fileno()).st_size < self._file.tell():
             self._file.seek(0)
-            self._begun = b""
+            self._partial = b""
         data = self._file.readall() or b""
         if self._is_replaced(self._file):
             # The writer may have added a last line before replacing the file.
@@ -53,10 +53,10 @@ class Tail:
     def read_lines(self) -> list[str]:
         """Return the lines that have been ended since the last call."""
         data = self._read()  # first, as _read discards a partial line after a truncation
-        *lines, self._begun = (self._begun + data).split(b"\n")
-        if len(self._begun) > MAX_LINE:
-            lines.append(self._begun)
-            self._begun = b""
+        *lines, self._partial = (self._partial + data).split(b"\n")
+        if len(self._partial) > MAX_LINE:
+            lines.append(self._partial)
+            self._partial = b""
         return [line.decode(errors="backslashreplace") for line in lines]
 
     def size(self) -> int:

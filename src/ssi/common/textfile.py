@@ -20,12 +20,11 @@ def decode_text(data: bytes) -> str:
     A file without a byte-order mark is UTF-8. Invalid bytes (a Latin-1 comment, the name of an old
     file) are kept: os.fsencode gives them back.
     """
-    text = None
     for mark, encoding in _MARKS:
         if data.startswith(mark):
             text = data[len(mark) :].decode(encoding, "replace")
             break
-    if text is None:
+    else:
         text = data.decode("utf-8", "surrogateescape")
     return text.replace("\r\n", "\n").replace("\r", "\n")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""inotify(7): a descriptor that is readable when files or folders have changed."""
+"""inotify(7): a descriptor that is readable when files or directories have changed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ IN_DELETE_SELF = 0x400
 
 
 class Watch:
-    """Watches files for writing, folders for new files and for writing to any in them."""
+    """Watches files for writing, directories for new files and for writing to any in them."""
 
     def __init__(self, paths: Iterable[Path]) -> None:
         libc = ctypes.CDLL(None, use_errno=True)

@@ -6,7 +6,8 @@ the next newline. Bytes travel as base64. Messages come from other processes: ea
 type and raises ProtocolError, and callers use only the checked fields of a message.
 
 A data class is written as an object of its fields, and read by the fields' types, unless the class
-has its own `dump` and `load`.
+has its own `dump` and `load`. A range in a type limits a number, or the length of anything else:
+Annotated[int, range(1, 128)]. A field that a message lacks gets its default.
 """
 
 from __future__ import annotations
@@ -19,8 +20,19 @@ import functools
 import json
 import math
 import types
-from collections.abc import Collection, Mapping
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from collections.abc import Callable, Collection, Mapping
+from typing import (
+    Annotated,
+    Any,
+    ClassVar,
+    Literal,
+    TypeVar,
+    Union,
+    dataclass_transform,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 from ssi.common.errors import WIRE_ERRORS, ProtocolError, SsiError
 
@@ -43,6 +55,33 @@ Natural = Annotated[int, range(2**63 + 1)]
 Word = Annotated[int, range(2**32)]
 """The type of a field that is an unsigned 32-bit number."""
 
+Errno = Annotated[int, range(4096)]
+
+
+@dataclass_transform(frozen_default=True)
+class Record:
+    """The base of messages: each subclass is a data class, which only mypy keeps frozen.
+
+    A subclass gets no generated method but __init__, because ssid loads hundreds at its start.
+    """
+
+    KIND: ClassVar[str]
+    """The message's name on the wire, if it has one."""
+
+    def __init_subclass__(cls, *, kind: str = "") -> None:
+        super().__init_subclass__()
+        cls.KIND = kind
+        dataclasses.dataclass(repr=False, eq=False)(cls)
+
+    def __eq__(self, other: object) -> bool:
+        return type(self) is type(other) and vars(self) == vars(other)
+
+    def __hash__(self) -> int:
+        return hash(tuple(vars(self).values()))
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({vars(self)})"
+
 
 def encode(message: object) -> bytes:
     """Return a message, or a data class, as one line."""
@@ -54,7 +93,7 @@ def _dump(value: Any) -> object:  # noqa: ANN401
     """Convert bytes, a data class or a set to a JSON type."""
     if isinstance(value, bytes):
         return put_bytes(value)
-    if isinstance(value, frozenset):
+    if isinstance(value, set | frozenset):
         return list(value)
     if hasattr(value, "dump"):
         return value.dump()
@@ -142,53 +181,89 @@ def get_objects(message: Mapping[str, object], key: str) -> list[Message]:
     return [get_object({key: value}, key) for value in values]
 
 
-_list_fields = functools.cache(functools.partial(get_type_hints, include_extras=True))
+Loader = Callable[[Mapping[str, object], str], Any]
+"""Returns the checked value of one field of a message, or raises ProtocolError."""
+
+
+@functools.cache
+def _list_loaders(kind: Any) -> dict[str, Loader]:  # noqa: ANN401
+    hints = get_type_hints(kind, include_extras=True)
+    return {field.name: _make_loader(hints[field.name]) for field in dataclasses.fields(kind)}
 
 
 def load(kind: type[T], message: Mapping[str, object]) -> T:
     """Return `message` as an instance of the data class `kind`."""
-    hints = _list_fields(kind).items()  # type: ignore[arg-type]
+    loaders = _list_loaders(kind).items()  # type: ignore[arg-type]
     try:
-        return kind(**{key: get(message, key, hint) for key, hint in hints if key in message})
+        return kind(**{key: read(message, key) for key, read in loaders if key in message})
     except TypeError as error:
         raise ProtocolError(f"a field is missing: {error}") from error
 
 
 def get(message: Mapping[str, object], key: str, hint: Any) -> Any:  # noqa: ANN401
-    """Return the value of field `key`: a data class, say, or a list of data classes.
+    """Return the value of field `key`, which has the type `hint`."""
+    return _make_loader(hint)(message, key)
 
-    The type of a number gives the allowed range: Annotated[int, range(1, 128)].
-    """
+
+@functools.cache
+def _make_loader(hint: Any) -> Loader:  # noqa: ANN401, PLR0911 - one for each kind of type
     origin, parts = get_origin(hint), get_args(hint)
     if origin is Annotated:
-        return get_int(message, key, parts[1].start, parts[1].stop - 1)
+        return functools.partial(_get_limited, _make_loader(parts[0]), parts[1])
+    if origin is Literal:
+        return functools.partial(get_word, words=parts)
     if origin in {types.UnionType, Union}:
-        # An object or None; None may be written as an empty object.
-        return get(message, key, parts[0]) if message.get(key) else None
+        read = _make_loader(parts[0])
+        # Stored files have an empty object for None.
+        return lambda message, key: None if message.get(key) in (None, {}) else read(message, key)
     if origin:
-        return _get_several(message, key, origin, parts)
+        return get_object if hint == Message else functools.partial(_get_several, origin, parts)
     if dataclasses.is_dataclass(hint):
-        read = getattr(hint, "load", functools.partial(load, hint))  # type: ignore[arg-type]
-        return read(get_object(message, key))
+        own = getattr(hint, "load", None)  # a field may have that name, too
+        make = own if callable(own) else functools.partial(load, hint)  # type: ignore[arg-type]
+        return lambda message, key: make(get_object(message, key))
     if isinstance(hint, enum.EnumMeta):
-        return hint(get_word(message, key, list(hint)))
-    return _GETTERS[hint](message, key) if hint in _GETTERS else _field(message, key, hint)
+        return functools.partial(_get_member, hint)
+    return _GETTERS.get(hint) or functools.partial(_field, kind=hint)
 
 
-def _get_several(message: Mapping[str, object], key: str, kind: Any, hints: Any) -> Any:  # noqa: ANN401
-    """Return a mapping or a list, a tuple or a frozenset."""
-    if kind is Mapping:
-        values = get_object(message, key)
-        return {_load_key(name, hints[0]): get(values, name, hints[1]) for name in values}
-    found = [get({key: value}, key, hints[0]) for value in _field(message, key, list)]
-    if kind is tuple and Ellipsis not in hints and len(found) != len(hints):
-        raise ProtocolError(f"field {key!r} has {len(found)} values, not {len(hints)}")
-    return kind(found) if kind in {tuple, frozenset} else found
+def _get_limited(read: Loader, limits: range, message: Mapping[str, object], key: str) -> Any:  # noqa: ANN401
+    value = read(message, key)
+    is_number = isinstance(value, int)
+    if (size := value if is_number else len(value)) not in limits:
+        what = "is" if is_number else "has the length"
+        raise ProtocolError(f"field {key!r} {what} {size}, not from {limits[0]} to {limits[-1]}")
+    return value
+
+
+def _get_member(kind: Any, message: Mapping[str, object], key: str) -> Any:  # noqa: ANN401
+    if issubclass(kind, str):
+        return kind(get_word(message, key, list(kind)))
+    try:
+        return kind(_field(message, key, int))
+    except ValueError as error:
+        raise ProtocolError(f"field {key!r}: {error}") from error
+
+
+def _get_several(kind: Any, hints: Any, message: Mapping[str, object], key: str) -> Any:  # noqa: ANN401
+    """Return a mapping or a list, a tuple or a set."""
+    if kind in {Mapping, dict}:
+        values, read = get_object(message, key), _make_loader(hints[1])
+        return {_load_key(name, hints[0]): read(values, name) for name in values}
+    given = _field(message, key, list)
+    if kind is not tuple or Ellipsis in hints:
+        loaders = [_make_loader(hints[0])] * len(given)
+    elif len(given) == len(hints):
+        loaders = [*map(_make_loader, hints)]
+    else:
+        raise ProtocolError(f"field {key!r} has {len(given)} values, not {len(hints)}")
+    found = [read({key: value}, key) for read, value in zip(loaders, given, strict=True)]
+    return kind(found) if kind in {tuple, set, frozenset} else found
 
 
 def _load_key(text: str, hint: Any) -> Any:  # noqa: ANN401
     """Convert a mapping's key back to its type: JSON keys are always strings."""
-    is_number = get_origin(hint) is Annotated and text.isdecimal()
+    is_number = int in {hint, *get_args(hint)[:1]} and text.isdecimal()
     return get({text: int(text) if is_number else text}, text, hint)
 
 
@@ -200,7 +275,7 @@ def get_bytes(message: Mapping[str, object], key: str) -> bytes:
         raise ProtocolError(f"field {key!r} is not base64") from error
 
 
-_GETTERS = {float: get_number, bytes: get_bytes}
+_GETTERS: dict[object, Loader] = {float: get_number, bytes: get_bytes, type(None): lambda *_: None}
 """The getters for types that JSON does not represent directly."""
 
 

@@ -47,14 +47,9 @@ class Config:
     notes: tuple[str, ...] = ()
 
 
-def default_path() -> Path:
-    """Return the path of the configuration file, which need not exist."""
-    return Path.home() / ".ssiuml" / "ssiuml.conf"
-
-
 def read_config(path: Path | None = None) -> Config:
     """Return the settings in the file at `path`; a missing file sets nothing."""
-    path = path or default_path()
+    path = path or Path.home() / ".ssiuml" / "ssiuml.conf"
     try:
         text = read_text(path)
     except FileNotFoundError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Files that stand for disks: sparse copies, reflinks where the file system has them, room."""
+"""Disk images: sparse copies, reflinks where the file system has them, free space."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import fcntl
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from typing import IO
 
 from ssi.common.errors import SsiError
 
@@ -71,9 +72,18 @@ def copy_disk(source: Path, target: Path) -> None:
 
 
 def make_blank(path: Path, size: int) -> None:
-    """Make `path` a disk of `size` zero bytes that takes no room yet."""
+    """Make `path` a disk of `size` zero bytes that takes no space yet."""
     with explain_full_disk(path), path.open("wb") as file:
         os.ftruncate(file.fileno(), size)
+
+
+def try_lock(file: int | IO[str]) -> bool:
+    """Lock an open file; return False if the file is locked already."""
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def lock_disk(path: Path) -> int | None:
@@ -82,9 +92,7 @@ def lock_disk(path: Path) -> int | None:
     A process that inherits the descriptor holds the lock, too, until it ends.
     """
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
+    if not try_lock(fd):
         os.close(fd)
         return None
     return fd

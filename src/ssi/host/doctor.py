@@ -28,7 +28,7 @@ START_NODES = 3
 BUILD_MIB = 4 * 1024
 """Sources, objects, packages and the finished images in the cache."""
 
-KEEP_MIB = 1536
+STATE_MIB = 1536
 """A cluster's root and swap, when the file system cannot share blocks with the cached image."""
 
 MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
@@ -43,7 +43,7 @@ FILES = 1024
 SUBORDINATE_IDS = 65536
 
 
-class State(enum.Enum):
+class State(enum.StrEnum):
     """How a requirement is met."""
 
     OK = "ok"
@@ -73,7 +73,7 @@ def _check(name: str, need: Need, trouble: str | None, found: str, remedy: str) 
 def examine_host() -> Iterator[Check]:
     """Yield all requirements, one after the other, as they are tried."""
     yield from _check_machine()
-    yield from _check_room()
+    yield from _check_space()
     yield from _check_limits()
     yield _check_socket_paths()
     yield from map(_check_package, read_packages(shipped=SHIPPED.exists()))
@@ -101,7 +101,7 @@ def _check_machine() -> Iterator[Check]:
     )  # fmt: skip
 
 
-def _check_room() -> Iterator[Check]:
+def _check_space() -> Iterator[Check]:
     wanted = NODE_MIB * START_NODES
     yield _check(
         "memory files", Need.RUN, probes.try_executable_memory(), "executable",
@@ -118,7 +118,7 @@ def _check_room() -> Iterator[Check]:
         "free some space, or point XDG_CACHE_HOME to a larger disk",
     )  # fmt: skip
     yield _check_free(
-        "room for clusters", Need.RUN, state_dir(), KEEP_MIB,
+        "room for clusters", Need.RUN, state_dir(), STATE_MIB,
         "free some space (`ssi clean --kept`), or point XDG_STATE_HOME to a larger disk",
     )  # fmt: skip
 
@@ -138,12 +138,12 @@ def _read_container_limit_mib() -> int:
         return sys.maxsize
 
 
-def _existing(folder: Path) -> Path:
-    return next(path for path in (folder, *folder.parents) if path.exists())
+def _existing(directory: Path) -> Path:
+    return next(path for path in (directory, *directory.parents) if path.exists())
 
 
-def _check_free(name: str, need: Need, folder: Path, wanted_mib: int, remedy: str) -> Check:
-    base = _existing(folder)
+def _check_free(name: str, need: Need, directory: Path, wanted_mib: int, remedy: str) -> Check:
+    base = _existing(directory)
     free = shutil.disk_usage(base).free >> 20
     trouble = None
     if free < wanted_mib:
@@ -167,15 +167,15 @@ def _check_limits() -> Iterator[Check]:
 
 
 def _check_socket_paths() -> Check:
-    folder = runtime_dir()
-    length = len(os.fsencode(folder / LONGEST_SOCKET))
+    directory = runtime_dir()
+    length = len(os.fsencode(directory / LONGEST_SOCKET))
     trouble = None
     if length > SOCKET_PATH_BYTES:
-        trouble = f"{folder} is too long for sockets in it"
-    elif folder.exists() and folder.stat().st_uid != os.getuid():
-        trouble = f"{folder} belongs to another user"
-    remedy = "set XDG_RUNTIME_DIR to a short path of a folder of yours"
-    return _check("runtime folder", Need.RUN, trouble, os.fspath(folder), remedy)
+        trouble = f"{directory} is too long for sockets in it"
+    elif directory.exists() and directory.stat().st_uid != os.getuid():
+        trouble = f"{directory} belongs to another user"
+    remedy = "set XDG_RUNTIME_DIR to a short path of a directory of yours"
+    return _check("runtime directory", Need.RUN, trouble, os.fspath(directory), remedy)
 
 
 def _check_package(package: Package) -> Check:

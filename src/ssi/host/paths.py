@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The paths of the checkout or installation, the cache, the state and run-time folders."""
+"""The paths of the checkout or installation, the cache, the state and run-time directories."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 
 TOP = Path(__file__).resolve().parents[3]
-"""The checkout, or the folder of an installation that is laid out like one (src, image, native)."""
+"""The checkout, or the directory of an installation that is laid out like one (src, image,
+native)."""
 
 IMAGE = TOP / "image"
 NATIVE = TOP / "native"
@@ -33,25 +34,25 @@ def _xdg(variable: str, default: str) -> Path:
 
 
 def is_plain(path: Path | str) -> bool:
-    """Tell whether `path` is one word without special meaning for UML, make, apt and shells."""
+    """Return whether `path` is one word without special meaning for UML, make, apt and shells."""
     return bool(re.fullmatch(r"[\w/.+@-]+", os.fspath(path)))
 
 
-def make_own(folder: Path, variable: str) -> None:
-    """Make a private folder, or raise SsiError if it is another user's; `variable` moves it."""
-    folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+def make_own(directory: Path, variable: str) -> None:
+    """Make a private directory, or raise SsiError if it is another user's; `variable` moves it."""
+    directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     # lstat: below /tmp any user could have planted a link.
-    if folder.lstat().st_uid != os.getuid() or folder.is_symlink():
-        raise SsiError(f"{folder} belongs to another user", hint=f"set {variable}")
+    if directory.lstat().st_uid != os.getuid() or directory.is_symlink():
+        raise SsiError(f"{directory} belongs to another user", hint=f"set {variable}")
 
 
 def cache_dir() -> Path:
-    """Return the folder of build products; a build recreates any deleted file."""
+    """Return the directory of build products; a build recreates any deleted file."""
     return _xdg("XDG_CACHE_HOME", ".cache") / "ssi"
 
 
 def work_dir() -> Path:
-    """Return the folder in which builds run, whose real path is plain.
+    """Return the directory in which builds run, whose real path is plain.
 
     The kernel's Makefile refuses other paths, and looks behind symbolic links.
     """
@@ -62,7 +63,7 @@ def work_dir() -> Path:
 
 
 def state_dir() -> Path:
-    """Return the folder where clusters keep root, swap and logs between stop and start."""
+    """Return the directory where clusters keep root, swap and logs between stop and start."""
     return _xdg("XDG_STATE_HOME", ".local/state") / "ssi"
 
 

@@ -78,8 +78,8 @@ def try_command(*argv: str) -> str | None:
         return str(error)
     if done.returncode == 0:
         return None
-    said = done.stderr.strip().splitlines() or [f"status {done.returncode}"]
-    return said[-1]
+    lines = done.stderr.strip().splitlines() or [f"status {done.returncode}"]
+    return lines[-1]
 
 
 def try_imports(*modules: str) -> str | None:

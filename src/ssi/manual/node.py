@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The pages of a node. The build of the root runs `python -m ssi.manual.node HEADER FOLDER`."""
+"""The pages of a node. The build of the root runs `python -m ssi.manual.node HEADER DIRECTORY`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import textwrap
 from pathlib import Path
 
 from ssi.manual.page import Sections, add_parser, read_texts, write_pages
-from ssi.node import applets
+from ssi.node.daemon import applets
 
 DECLARATION = re.compile(r"/\*(.*)\*/\n(.*\);)", re.DOTALL)
 

@@ -70,9 +70,9 @@ def render_page(page: str, text: Sections) -> str:
     return source
 
 
-def write_pages(texts: Mapping[str, Sections], folder: Path) -> None:
-    """Write pages below `folder`, in the layout of /usr/share/man."""
+def write_pages(texts: Mapping[str, Sections], directory: Path) -> None:
+    """Write pages below `directory`, in the layout of /usr/share/man."""
     for page, text in texts.items():
-        path = folder / f"man{page[-1]}" / page
+        path = directory / f"man{page[-1]}" / page
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(render_page(page, text))

@@ -16,7 +16,7 @@ from ssi.common.nodes import NodeNumber
 
 CHUNK = 64 * 1024
 
-Hear = Callable[[bytes], None]
+OnOutput = Callable[[bytes], None]
 
 
 class ClusterEnded(SsiError):
@@ -43,15 +43,15 @@ class Access(abc.ABC):
     """The node that runs the commands; 0 for the lowest member."""
 
     @abc.abstractmethod
-    async def run(self, argv: Sequence[str], hear: Hear, *, turn: int = 0) -> None:
-        """Run a command in a node and give its output to `hear`; each turn tries another node."""
+    async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:
+        """Run a command, and give its output to `on_output`; each turn tries another node."""
 
     @abc.abstractmethod
-    async def follow_host(self, hear: Callable[[HostFacts], None]) -> None:
-        """Give the supervisor's facts to `hear` whenever they change."""
+    async def follow_host(self, on_facts: Callable[[HostFacts], None]) -> None:
+        """Give the supervisor's facts to `on_facts` whenever they change."""
 
     @abc.abstractmethod
-    async def control(self, verb: str, *words: str) -> None:
+    async def control(self, verb: str, *arguments: str) -> None:
         """Do the work of `ssi add`, `ssi rm` or `ssi net`."""
 
     async def ask(self, *argv: str) -> str:
@@ -68,7 +68,7 @@ class NodeAccess(Access):
         self.node = node
         self.name = f"cluster of node{node}"
 
-    async def run(self, argv: Sequence[str], hear: Hear, *, turn: int = 0) -> None:  # noqa: ARG002
+    async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:  # noqa: ARG002
         pipe = asyncio.subprocess.PIPE
         try:
             process = await asyncio.create_subprocess_exec(
@@ -80,20 +80,20 @@ class NodeAccess(Access):
         assert process.stdout
         try:
             while data := await process.stdout.read(CHUNK):
-                hear(data)
+                on_output(data)
             _, errors = await process.communicate()
         except BaseException:
             await _hang_up(process)
             raise
         if process.returncode:
-            said = errors.decode(errors="replace").strip()
-            raise SsiError(said or f"{argv[0]} ended with status {process.returncode}")
+            stderr = errors.decode(errors="replace").strip()
+            raise SsiError(stderr or f"{argv[0]} ended with status {process.returncode}")
 
-    async def follow_host(self, hear: Callable[[HostFacts], None]) -> None:
+    async def follow_host(self, on_facts: Callable[[HostFacts], None]) -> None:
         """A node does not reach the supervisor."""
 
-    async def control(self, verb: str, *words: str) -> None:
-        raise SsiError(f"only the host can do that: type `ssi {verb} {' '.join(words)}` there")
+    async def control(self, verb: str, *arguments: str) -> None:
+        raise SsiError(f"only the host can do that: type `ssi {verb} {' '.join(arguments)}` there")
 
 
 async def _hang_up(process: asyncio.subprocess.Process) -> None:

@@ -13,7 +13,7 @@ from ssi.common.signals import parse_signal
 from ssi.common.wire import Natural
 from ssi.monitor.access import Access
 
-WITHIN_S = 120.0
+TIMEOUT_S = 120.0
 SLOW = "50ms"
 
 
@@ -45,10 +45,10 @@ async def perform(access: Access, action: Action) -> str:
     """Return the result in words for the user; raises SsiError."""
     is_of_process = action.verb in {Verb.SIGNAL, Verb.MOVE, Verb.PIN, Verb.UNPIN, Verb.WHY}
     try:
-        async with asyncio.timeout(WITHIN_S):
+        async with asyncio.timeout(TIMEOUT_S):
             return await (_act_on_process if is_of_process else _act_on_nodes)(access, action)
     except TimeoutError:
-        raise TimedOut(f"{action.verb}: no answer within {WITHIN_S:.0f} s") from None
+        raise TimedOut(f"{action.verb}: no answer within {TIMEOUT_S:.0f} s") from None
 
 
 async def _act_on_process(access: Access, action: Action) -> str:

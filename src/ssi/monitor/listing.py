@@ -135,7 +135,7 @@ def list_processes(picture: Picture, choice: Choice) -> list[ProcessRow]:
         names = str(one.pid), user_of(one).lower(), f"node{one.node}"
         return all(word in names or word in one.command.lower() for word in words)
 
-    # Two nodes may tell of a process that moves between their answers.
+    # Two nodes may report a process that moves between their answers.
     unique = {one.pid: one for one in picture.sample.processes}
     chosen = sorted(filter(matches, unique.values()), key=_KEYS[choice.order])
     return [

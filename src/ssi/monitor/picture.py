@@ -90,7 +90,7 @@ class Picture:
     async def _read_feed(self, turn: int) -> None:
         rest = b""
 
-        def hear(data: bytes) -> None:
+        def on_output(data: bytes) -> None:
             nonlocal rest
             *lines, rest = (rest + data).split(b"\n")
             for line in lines:
@@ -98,7 +98,7 @@ class Picture:
             silence.reschedule(asyncio.get_running_loop().time() + SILENT_S)
 
         async with asyncio.timeout(SILENT_S) as silence:
-            await self.access.run(self._argv, hear, turn=turn)
+            await self.access.run(self._argv, on_output, turn=turn)
 
     def _take(self, line: Message) -> None:
         if (life := wire.get_text(line, "life")) != self._life:
@@ -114,13 +114,13 @@ class Picture:
 
     def _set_contact(self, contact: Contact, trouble: str) -> None:
         self.contact, self.trouble = contact, trouble
-        self.changes.tell()
+        self.changes.notify()
 
     async def _follow_host(self) -> None:
         while True:
             try:
                 await self.access.follow_host(self._set_host)
-            except SsiError:  # the feed fails too, and says why
+            except SsiError:  # the feed fails too, and reports why
                 self._set_host(None)
                 await asyncio.sleep(AGAIN_S)
             else:
@@ -128,7 +128,7 @@ class Picture:
 
     def _set_host(self, facts: HostFacts | None) -> None:
         self.host = facts
-        self.changes.tell()
+        self.changes.notify()
 
     async def _follow_users(self) -> None:
         """Look up the name of each user that a sample has; a user without a name is a number."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The tour: the HOWTO's demos as steps. The user does each step, and the picture confirms it."""
+"""The tour: the guides' demos as steps. The user does each step, and the picture confirms it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ssi.common.wire import Natural
 from ssi.monitor.picture import Contact, Picture
 
 Check = Callable[[Picture, int], object]
-"""Tells whether a step is done, given the last event before the step."""
+"""Returns whether a step is done, given the last event before the step."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -109,7 +109,7 @@ STEPS = (
     ),
     Step(
         "A node comes back", "Boot the node again.", "add", "",
-        "The node mounted the root and joined the next view. The tour ends here; docs/HOWTO.md "
+        "The node mounted the root and joined the next view. The tour ends here; docs/guide/ "
         "has more.",
         _happened(Kind.NODEUP),
     ),

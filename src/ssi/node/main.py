@@ -15,15 +15,15 @@ from ssi.common.addresses import (
     node_address,
     node_name,
 )
-from ssi.node.corosync import Corosync
-from ssi.node.processes import start_process
-from ssi.node.settings import Settings, read_settings
-from ssi.node.smallfiles import write_bytes
+from ssi.node.base.processes import start_process
+from ssi.node.base.settings import Settings, read_settings
+from ssi.node.base.smallfiles import write_bytes
+from ssi.node.cluster.corosync import start_corosync
 
 RUN = "/run/ssi"
 MOST_DESCRIPTORS = 16384
-LOADING_NICE = -15
-"""A restarted ssid loads ahead of the busy processes: they all may soon wait for ssid."""
+NICE = -15
+"""ssid runs ahead of a node's busy processes: the processes of all nodes may wait for ssid."""
 
 
 def start_network(settings: Settings) -> None:
@@ -43,6 +43,12 @@ def start_network(settings: Settings) -> None:
         os.waitpid(start_process(["ip", "route", "replace", "default", "via", GATEWAY]), 0)
 
 
+def raise_priority() -> None:
+    """Give the calling thread NICE; its children and its threads get the usual priority."""
+    os.sched_setscheduler(0, os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, os.sched_param(0))
+    os.setpriority(os.PRIO_PROCESS, 0, NICE)
+
+
 def main() -> int:
     """Run the daemon; PID 1 calls this again whenever the daemon ends."""
     restarted = os.path.isdir(RUN)
@@ -53,29 +59,29 @@ def main() -> int:
     settings = read_settings()
     if not restarted:
         start_network(settings)
-    corosync = Corosync(settings)
-    if restarted:
-        os.setpriority(os.PRIO_PROCESS, 0, LOADING_NICE)
+    corosync_fd = os.pidfd_open(start_corosync(settings))
+    raise_priority()
 
-    from ssi.node.listening import FOLDER, open_listener  # noqa: PLC0415
+    from ssi.node.base.listening import DIRECTORY, open_listener  # noqa: PLC0415
 
-    listener = open_listener(FOLDER)
+    listener = open_listener(DIRECTORY)
 
     # asyncio takes 0.4 s to load in a virtual node, in which corosync forms the ring.
     import asyncio  # noqa: PLC0415
+    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415
 
-    from ssi.node.daemon import run  # noqa: PLC0415
-    from ssi.node.heap import use_one_arena  # noqa: PLC0415
-    from ssi.node.logs import set_up_logging  # noqa: PLC0415
-    from ssi.node.loop import Loop  # noqa: PLC0415
+    from ssi.node.base.heap import use_one_arena  # noqa: PLC0415
+    from ssi.node.base.logs import set_up_logging  # noqa: PLC0415
+    from ssi.node.base.loop import Loop  # noqa: PLC0415
+    from ssi.node.daemon.daemon import run  # noqa: PLC0415
 
-    os.setpriority(os.PRIO_PROCESS, 0, 0)  # before a thread or a child inherits the priority
     use_one_arena()
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.run(run(settings, log, corosync, listener, restarted=restarted))
+        runner.get_loop().set_default_executor(ThreadPoolExecutor(initializer=raise_priority))
+        runner.run(run(settings, log, corosync_fd, listener, restarted=restarted))
     return 0
 
 

@@ -55,16 +55,20 @@ class App:
         self._keys: dict[str, Callable[[], None]] = {
             "q": self._end, "?": self._toggle_help, "h": self._toggle_help,
             "s": self._sort, "t": self._toggle_tree, "/": self._filter, "N": self._turn_nodes,
-            "m": self._move, "k": self._signal, "p": self._pin, "w": partial(self._act, Verb.WHY),
-            "a": self._add, "c": self._crash, "r": self._run, "T": self._toggle_tour,
+            "m": partial(self._act, Verb.MOVE, "Move process {} to node:"),
+            "k": partial(self._act, Verb.SIGNAL, "Signal for process {} [TERM]:", "TERM"),
+            "c": partial(self._act, Verb.CRASH, "Crash node:"), "w": partial(self._act, Verb.WHY),
+            "p": self._pin, "a": self._add, "r": self._run, "T": self._toggle_tour,
             "n": partial(self._step, 1), "b": partial(self._step, -1),
         }  # fmt: skip
 
     async def run(self) -> None:
         """Show the screen until the user quits."""
         loop = asyncio.get_running_loop()
-        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+        for number in signal.SIGINT, signal.SIGTERM:
             loop.add_signal_handler(number, self._end)
+        # urwid reads a closed terminal for ever, and the loop would run no handler.
+        signal.signal(signal.SIGHUP, signal.SIG_DFL)
         main = urwid.MainLoop(
             self._screen.frame, texts.PALETTE, handle_mouse=False, input_filter=self._notice_keys,
             unhandled_input=self._press, event_loop=urwid.AsyncioEventLoop(loop=loop),
@@ -87,10 +91,10 @@ class App:
             self._tasks.discard(task)
             error = None if task.cancelled() else task.exception()
             if isinstance(error, SsiError):
-                self._screen.say(str(error), "bad")
+                self._screen.show_message(str(error), "bad")
             elif error and not self._ended.done():
                 self._ended.set_exception(error)
-            self._picture.changes.tell()
+            self._picture.changes.notify()
 
         task = asyncio.create_task(work)
         self._tasks.add(task)
@@ -108,7 +112,7 @@ class App:
     # -- keys ------------------------------------------------------------------------------------
 
     def _notice_keys(self, keys: list[str], _: object) -> list[str]:
-        self._picture.changes.tell()  # a new size of the window is a key, too
+        self._picture.changes.notify()  # a new size of the window is a key, too
         self._screen.has_chosen |= not CHOOSING.isdisjoint(keys)
         return keys
 
@@ -116,21 +120,21 @@ class App:
         question = self._question
         if question is None:
             if key in self._keys:
-                self._screen.say("")
+                self._screen.show_message("")
                 self._keys[key]()
         elif key == "tab" and not question.field.edit_text:
             question.field.insert_text(question.offer)
         elif key in {"enter", "esc"}:
             self._question = None
             self._screen.ask(None)
-            self._screen.say("")
+            self._screen.show_message("")
             if key == "enter":
                 question.take(question.field.edit_text.strip())
 
     def _ask(self, prompt: str, take: Callable[[str], None], offer: str = "") -> None:
         self._question = _Question(urwid.Edit(("head", f"{prompt} ")), take, offer)
         self._screen.ask(self._question.field)
-        self._screen.say("Enter confirms, Esc cancels.")
+        self._screen.show_message("Enter confirms, Esc cancels.")
 
     def _toggle_help(self) -> None:
         self._shows_help = not self._shows_help
@@ -163,20 +167,16 @@ class App:
         pid = self._screen.selected.pid if self._screen.selected else 0
         self._screen.has_chosen = True
 
-        async def act(word: str) -> None:
-            self._screen.say(f"{verb} {word} ...")
-            self._screen.say(await perform(self._picture.access, Action(verb, word, pid)), "good")
+        async def act(answer: str) -> None:
+            self._screen.show_message(f"{verb} {answer} ...")
+            self._screen.show_message(
+                await perform(self._picture.access, Action(verb, answer, pid)), "good"
+            )
 
         if prompt and (pid or "{}" not in prompt):
-            self._ask(prompt.format(pid), lambda word: self._spawn(act(word or default)))
+            self._ask(prompt.format(pid), lambda answer: self._spawn(act(answer or default)))
         else:
             self._spawn(act(""))
-
-    def _move(self) -> None:
-        self._act(Verb.MOVE, "Move process {} to node:")
-
-    def _signal(self) -> None:
-        self._act(Verb.SIGNAL, "Signal for process {} [TERM]:", "TERM")
 
     def _pin(self) -> None:
         selected = self._screen.selected
@@ -186,25 +186,22 @@ class App:
         node = find_absent(self._picture)
         self._act(Verb.ADD, f"Add node [{node}]:", str(node))
 
-    def _crash(self) -> None:
-        self._act(Verb.CRASH, "Crash node:")
-
     def _run(self) -> None:
         rest = b""
 
-        def hear(data: bytes) -> None:
+        def on_output(data: bytes) -> None:
             nonlocal rest
             *lines, rest = (line[:MAX_LINE] for line in (rest + data).split(b"\n"))
             self._screen.recent += (
                 f"| {one.decode(errors='replace')}".expandtabs() for one in lines
             )
-            self._picture.changes.tell()
+            self._picture.changes.notify()
 
         async def run(command: str) -> None:
             try:
-                await self._picture.access.run(["bash", "-c", f"exec 2>&1; {command}"], hear)
+                await self._picture.access.run(["bash", "-c", f"exec 2>&1; {command}"], on_output)
             finally:
-                hear(b"\n" if rest else b"")
+                on_output(b"\n" if rest else b"")
 
         offer = self._tour.show(self._picture).command if self._tour else ""
         self._ask(f"node{self._picture.own_node}$", lambda text: self._spawn(run(text)), offer)

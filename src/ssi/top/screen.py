@@ -75,10 +75,10 @@ class Screen:
         """Show the picture in a terminal of so many rows."""
         faults = picture.host.faults if picture.host else ()
         self._title.show("; ".join([f"{picture.access.name}: {summarize(picture)}", *faults]))
-        nodes, room = list(list_nodes(picture)), max(1, rows // 4)
-        if self.node_page * room >= len(nodes):
+        nodes, height = list(list_nodes(picture)), max(1, rows // 4)
+        if self.node_page * height >= len(nodes):
             self.node_page = 0
-        self._nodes.show(texts.render_nodes(nodes, self.node_page * room, room))
+        self._nodes.show(texts.render_nodes(nodes, self.node_page * height, height))
         self._heads.show(texts.render_heads(choice))
         self._show_processes(list_processes(picture, choice))
         self._panel.show(panel)
@@ -101,9 +101,9 @@ class Screen:
             elif selected and selected.pid in lines:
                 self._lines.set_focus(list(lines).index(selected.pid))
 
-    def say(self, text: str, look: str | None = None) -> None:
+    def show_message(self, text: str, style: str | None = None) -> None:
         """Show the result of an action."""
-        self._message.show((look, make_printable(" ".join(text.split())[:MAX_MESSAGE])))
+        self._message.show((style, make_printable(" ".join(text.split())[:MAX_MESSAGE])))
 
     def ask(self, field: urwid.Edit | None) -> None:
         """Give the keys to `field` in the last line, or back to the processes."""

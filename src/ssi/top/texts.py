@@ -48,12 +48,12 @@ _PROCESS = "{:>7} {:>5} {:>4} {:8.8} {:2} {:>4} {:>7}  {}"
 _BAR = 8
 
 
-def render_nodes(rows: Sequence[NodeRow], first: int, room: int) -> Markup:
-    """Return the table of nodes: `room` rows from row `first` on."""
-    more = f"{len(rows)} nodes: N" if len(rows) > room else ""
+def render_nodes(rows: Sequence[NodeRow], first: int, height: int) -> Markup:
+    """Return the table of nodes: `height` rows from row `first` on."""
+    more = f"{len(rows)} nodes: N" if len(rows) > height else ""
     heads = "NODE", "STATE", "LOAD", "CPU", "MEMORY", "DISK", "NETWORK", more
     lines: list[Markup] = [("head", _NODE.format(*heads))]
-    for row in rows[first : first + room]:
+    for row in rows[first : first + height]:
         if row.usage:
             bar = f"[{'|' * round(row.usage.cpu * _BAR / 100):{_BAR}}] {row.usage.cpu:3}%"
             cells = f"{row.usage.loadavg:.2f}", bar, row.memory, row.disk, row.network, row.note

@@ -11,16 +11,10 @@ import asyncio
 import hmac
 
 from ssi.common import wire
-from ssi.common.errors import SsiError
+from ssi.common.errors import Denied
 from ssi.common.wire import Message
 
 GUESS_S = 1.0
-
-
-class Denied(SsiError):
-    """The secret is wrong."""
-
-    code = "denied"
 
 
 class Door:

@@ -12,17 +12,17 @@ from ssi.host.cluster.history import History
 from ssi.web.channel import Channel, race
 
 MAX_LINES = 1000
-LOOK_S = 1.0
+POLL_S = 1.0
 
 
 async def serve_logs(access: HostAccess, channel: Channel, _: Message) -> None:
     """Send the last lines, and then new lines, until the page goes."""
 
-    async def tell(history: History) -> None:
+    async def send_lines(history: History) -> None:
         while True:
             if lines := history.read():
                 await channel.send({"lines": [str(line) for line in lines[-MAX_LINES:]]})
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     with contextlib.closing(History(access.place, ())) as history:
-        await race(tell(history), channel.receive())
+        await race(send_lines(history), channel.receive())

@@ -3,10 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from collections.abc import Callable
-
 from ssi.common import wire
 from ssi.common.wire import Message
 from ssi.host.cluster.access import HostAccess
@@ -22,39 +18,35 @@ MAX_ROWS = 500
 
 
 class _Viewer:
-    """One page's picture and wishes."""
+    """One page's picture and options."""
 
-    def __init__(self, channel: Channel, picture: Picture, wishes: Message) -> None:
+    def __init__(self, channel: Channel, picture: Picture, options: Message) -> None:
         self._channel = channel
         self._picture = picture
-        self._told: Message = {}
-        self._take(wishes)
+        self._sent: Message = {}
+        self._take(options)
 
-    def _take(self, wishes: Message) -> None:
-        self._choice: Choice = wire.get(wishes, "choice", Choice)
-        self._tour: Tour | None = wire.get(wishes, "tour", Tour | None)
+    def _take(self, options: Message) -> None:
+        self._choice: Choice = wire.get(options, "choice", Choice)
+        self._tour: Tour | None = wire.get(options, "tour", Tour | None)
 
     async def listen(self) -> None:
         while True:
             self._take(await self._channel.receive())
-            self._picture.changes.tell()
+            self._picture.changes.notify()
 
-    async def tell(self) -> None:
+    async def send_changes(self) -> None:
         """Send the parts that have changed; an empty message shows that the server lives."""
+        changes = self._picture.changes
         # A page that wakes up keeps its old picture until the new picture arrives.
-        await self._wait(lambda: self._picture.contact is not Contact.WAITING)
+        await changes.wait_within(ALIVE_S, lambda: self._picture.contact is not Contact.WAITING)
         while True:
-            told, now = self._told, self._describe()
-            self._told = now
+            sent, now = self._sent, self._describe()
+            self._sent = now
             await self._channel.send(
-                {key: now[key] for key in now if told.get(key, ...) != now[key]}
+                {key: now[key] for key in now if sent.get(key, ...) != now[key]}
             )
-            await self._wait(lambda: self._describe() != self._told)
-
-    async def _wait(self, true: Callable[[], bool]) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(ALIVE_S):
-                await self._picture.changes.wait_for(true)
+            await changes.wait_within(ALIVE_S, lambda: self._describe() != self._sent)
 
     def _describe(self) -> Message:
         picture = self._picture
@@ -69,8 +61,8 @@ class _Viewer:
         }  # fmt: skip
 
 
-async def serve_picture(access: HostAccess, channel: Channel, wishes: Message) -> None:
+async def serve_picture(access: HostAccess, channel: Channel, options: Message) -> None:
     """Keep a page current until the page goes."""
     picture = Picture(access)
-    viewer = _Viewer(channel, picture, wishes)
-    await race(picture.run(), viewer.listen(), viewer.tell())
+    viewer = _Viewer(channel, picture, options)
+    await race(picture.run(), viewer.listen(), viewer.send_changes())

@@ -16,12 +16,12 @@ from starlette.staticfiles import StaticFiles
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from ssi.common import wire
-from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.errors import Denied, ProtocolError, SsiError
 from ssi.common.wire import Message
 from ssi.host.cluster.access import HostAccess
 from ssi.monitor.actions import Action, perform
 from ssi.web.channel import Channel
-from ssi.web.door import Denied, Door
+from ssi.web.door import Door
 from ssi.web.logs import serve_logs
 from ssi.web.pictures import serve_picture
 from ssi.web.terminals import serve_console, serve_shell

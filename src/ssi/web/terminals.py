@@ -8,10 +8,12 @@ from collections.abc import Callable
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost
+from ssi.common.hostmessages import ConsoleSize
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
 from ssi.host.cluster.access import HostAccess
 from ssi.host.cluster.client import connect
+from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.running import running
 from ssi.web.channel import Channel, race
 
@@ -19,26 +21,23 @@ SHELL = ("bash", "-i")
 """No login shell: the first login of root asks for a new password."""
 
 
-def _read_size(message: Message) -> dict[str, int]:
-    return {key: wire.get_int(message, key, 1, 10_000) for key in ("rows", "columns")}
-
-
 async def _listen(
-    channel: Channel, type_: Callable[[bytes], None], resize: Callable[..., None]
+    channel: Channel, type_: Callable[[bytes], None], resize: Callable[[int, int], None]
 ) -> None:
     while True:
         message = await channel.receive()
         if "keys" in message:
             type_(wire.get_text(message, "keys").encode(errors="replace"))
         else:
-            resize(**_read_size(message))
+            size = wire.load(ConsoleSize, message)
+            resize(size.rows, size.columns)
 
 
-async def serve_shell(access: HostAccess, channel: Channel, wishes: Message) -> None:
+async def serve_shell(access: HostAccess, channel: Channel, options: Message) -> None:
     """Run a shell until the shell ends or the page goes."""
-    node = wire.get_int(wishes, "node", 1, MAX_NODE)
-    terminal = {**_read_size(wishes), "name": "xterm-256color"}
-    # The channel must go on receiving while the shell does not read a large paste.
+    node = wire.get_int(options, "node", 1, MAX_NODE)
+    terminal = {**vars(wire.load(ConsoleSize, options)), "name": "xterm-256color"}
+    # The channel must continue receiving while the shell does not read a large paste.
     typed = asyncio.Queue[bytes]()
     async with running(access.place, node, SHELL, terminal=terminal) as shell:
 
@@ -53,26 +52,25 @@ async def serve_shell(access: HostAccess, channel: Channel, wishes: Message) -> 
         await race(show(), type_(), _listen(channel, typed.put_nowait, shell.resize))
 
 
-async def serve_console(access: HostAccess, channel: Channel, wishes: Message) -> None:
+async def serve_console(access: HostAccess, channel: Channel, options: Message) -> None:
     """Attach to a console until the node ends or the page goes."""
-    node = wire.get_int(wishes, "node", 1, MAX_NODE)
+    node = wire.get_int(options, "node", 1, MAX_NODE)
     async with connect(access.place) as line:
 
         def type_(data: bytes) -> None:
-            line.post({"is": "type", "data": wire.put_bytes(data)})
+            line.post(ConsoleInput(data))
 
-        def resize(**size: int) -> None:
-            line.post({"is": "size", **size})
+        def resize(rows: int, columns: int) -> None:
+            line.post(ConsoleSize(rows, columns))
 
         async def show() -> None:
             async for message in line.messages():
                 wire.raise_error(message)
-                if message.get("is") == "console":
-                    data = wire.get_bytes(message, "data")
-                    await channel.send(data)
-                    line.post({"is": "seen", "bytes": len(data)})
+                if output := ConsoleOutput.match(message):
+                    await channel.send(output.data)
+                    line.post(ConsoleSeen(len(output.data)))
             raise NodeLost(f"node{node} has ended")
 
-        line.post({"do": "console", "node": node, "past": True})
-        resize(**_read_size(wishes))
+        line.post(Attach(node, past=True))
+        line.post(wire.load(ConsoleSize, options))
         await race(show(), _listen(channel, type_, resize))

@@ -22,7 +22,7 @@ def _store(worker: Worker, address: tuple[str, int]) -> list[str]:
     worker.step("connect")
     with socket.create_connection(address) as link, link.makefile(errors="replace") as answers:
         for word in words:
-            worker.step(f"store {word}")
+            worker.step(f"store {word} from port {link.getsockname()[1]}")
             link.sendall(f"{word}\n".encode())
             while not select.select([link], [], [], PROD_S)[0]:
                 link.sendall(b"\n")

@@ -76,11 +76,11 @@ def test_the_version_is_the_projects() -> None:
 
 
 def test_a_result_that_finds_no_room_is_an_error(tmp_path: Path) -> None:
-    folders = dict.fromkeys(("HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"), str(tmp_path))
+    directories = dict.fromkeys(("HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"), str(tmp_path))
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(
             [sys.executable, "-P", "-m", "ssi", "ls"], check=False, stdout=full,
-            stderr=subprocess.PIPE, text=True, env={"PYTHONPATH": str(TOP / "src"), **folders},
+            stderr=subprocess.PIPE, text=True, env={"PYTHONPATH": str(TOP / "src"), **directories},
         )  # fmt: skip
     said = "ssi: the result could not be written: No space left on device\n"
     assert (done.returncode, done.stderr) == (1, said)

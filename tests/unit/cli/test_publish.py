@@ -9,6 +9,7 @@ import pytest
 
 from ssi.cli import publish
 from ssi.cli.main import main
+from ssi.host.cluster.requests import Publish
 
 
 @pytest.mark.parametrize(
@@ -28,10 +29,10 @@ def test_tells_clusters_from_ports(
     monkeypatch.setattr(publish, "choose_running", lambda number: number)
     monkeypatch.setattr(publish, "ask", lambda *what: asked.append(what))
     assert main(["publish", *words]) == 0
-    assert asked == [(cluster, {"do": "publish", "ports": ports, "remove": False})]
+    assert asked == [(cluster, Publish(ports, remove=False))]
 
 
 @pytest.mark.parametrize("word", ["x", "80@1", "80@cluster", "0", "80:80:80"])
-def test_refuses_what_is_no_port(word: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_ports_are_refused(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["publish", word]) == 2
     assert repr(word) in capsys.readouterr().err

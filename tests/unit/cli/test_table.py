@@ -10,12 +10,11 @@ import pytest
 from ssi.cli.table import print_table
 from ssi.common.textfile import make_printable
 
-HEADINGS = {"pid": "PID", "command": "COMMAND"}
+HEADINGS = ("PID", "COMMAND")
 
 
 def test_a_table_shows_what_it_is_given(capsys: pytest.CaptureFixture[str]) -> None:
-    rows = [{"pid": "5", "command": "[red]"}, {"pid": "99999", "command": ":+1: " + "x" * 200}]
-    print_table(rows, HEADINGS, numbers={"pid"}, cut=True)
+    print_table(HEADINGS, [(5, "[red]"), (99999, ":+1: " + "x" * 200)], numbers={"PID"}, cut=True)
     assert capsys.readouterr().out.splitlines() == [
         "  PID  COMMAND", "    5  [red]", "99999  :+1: " + "x" * 200
     ]  # fmt: skip
@@ -28,8 +27,8 @@ def test_a_terminal_shows_what_it_has_room_for(
     monkeypatch.setenv("COLUMNS", "100")
     monkeypatch.setenv("NO_COLOR", "1")
     monkeypatch.setenv("TERM", "xterm")
-    rows = [{"pid": "12345", "command": letter * 200} for letter in ("x", "\u5b57")]
-    print_table([*rows, {"pid": "1", "command": "sleep 1000"}], HEADINGS, cut=True)
+    rows = [(12345, letter * 200) for letter in ("x", "\u5b57")]
+    print_table(HEADINGS, [*rows, (1, "sleep 1000")], cut=True)
     lines = capsys.readouterr().out.splitlines()
     assert lines[1:] == ["12345  " + "x" * 93, "12345  " + "\u5b57" * 46, "1      sleep 1000"]
 

@@ -17,18 +17,18 @@ from support.tree import find_tool
 
 @pytest.fixture(autouse=True)
 def tools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Leave the test a folder of programs, and nothing that makes windows possible."""
+    """Leave the test a directory of programs, and nothing that makes windows possible."""
     for variable in ("DISPLAY", "TMUX"):
         monkeypatch.delenv(variable, raising=False)
     monkeypatch.setattr(windows, "FAILS_WITHIN_S", 5)
-    folder = tmp_path / "bin"
-    folder.mkdir()
-    monkeypatch.setenv("PATH", str(folder))
-    return folder
+    directory = tmp_path / "bin"
+    directory.mkdir()
+    monkeypatch.setenv("PATH", str(directory))
+    return directory
 
 
-def put_tool(folder: Path, name: str, script: str) -> None:
-    path = folder / name
+def put_tool(directory: Path, name: str, script: str) -> None:
+    path = directory / name
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)
 

@@ -61,7 +61,7 @@ def describe(path: Path) -> dict[str, tuple[object, ...]]:
 
 @pytest.fixture
 def tree(tmp_path: Path) -> Path:
-    """A folder with all sorts of files."""
+    """A directory with all sorts of files."""
     top = tmp_path / "tree"
     (top / "deep" / "er").mkdir(parents=True)
     (top / "empty").mkdir(0o700)
@@ -79,7 +79,7 @@ def tree(tmp_path: Path) -> Path:
     return top
 
 
-def test_a_folder_arrives_with_names_modes_and_times(tree: Path, tmp_path: Path) -> None:
+def test_a_directory_arrives_with_names_modes_and_times(tree: Path, tmp_path: Path) -> None:
     data, copy = send(tree, recursive=True)
     assert not copy.failed
     assert not receive(data, tmp_path / "copy").failed  # as this
@@ -147,7 +147,7 @@ def test_what_cannot_be_copied_is_said_and_the_rest_is_copied(
     assert copy.failed
     said = capsys.readouterr().err
     assert "missing: No such file" in said
-    assert "tree: is a folder; -r copies it" in said
+    assert "tree: is a directory; -r copies it" in said
     receive(data, tmp_path, several=True)
     assert (tmp_path / "link").read_bytes() == (tree / "deep" / "plain").read_bytes()
     assert not (tmp_path / "link").is_symlink()
@@ -176,7 +176,7 @@ def test_a_name_that_leads_elsewhere_is_refused(tmp_path: Path, name: str) -> No
 def test_a_link_in_the_stream_is_no_way_out(tmp_path: Path) -> None:
     (tmp_path / "into").mkdir()
     data = archive(("a", tarfile.SYMTYPE, "/tmp"), ("a/out", tarfile.REGTYPE, ""))
-    with pytest.raises(CopyError, match="no folder"):
+    with pytest.raises(CopyError, match="no directory"):
         receive(data, tmp_path / "into")
 
 

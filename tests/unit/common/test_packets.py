@@ -48,13 +48,13 @@ def test_what_is_no_packet_is_refused_and_the_next_one_is_read() -> None:
         assert parser.feed(good.encode()) == [good]
 
 
-def test_a_command_has_as_many_words_as_linux_takes() -> None:
+def test_argv_may_be_as_long_as_linux_allows() -> None:
     argv = ["printf", "", "\udcff", "x" * 131_071, *["word"] * 300_000]
     *words, run = Parser().feed(packets.encode_run(argv, {"ramdisk": False}))
-    assert packets.parse_words(b"".join(packet.data for packet in words)) == argv
+    assert packets.parse_argv(b"".join(packet.data for packet in words)) == argv
     assert run.kind is Kind.RUN
     assert packets.parse_object(run) == {"ramdisk": False}
     with pytest.raises(ProtocolError):
-        packets.parse_words(b"no end")
+        packets.parse_argv(b"no end")
     with pytest.raises(ProtocolError):
-        packets.parse_words(b"")
+        packets.parse_argv(b"")

@@ -92,7 +92,7 @@ def test_a_watch_tells_of_changes(path: Path) -> None:
     path.touch()
     watches = [Watch([path]), Watch([path.parent])]
     for watch in watches:
-        watch.clear()  # the folder's watch reports the file, too
+        watch.clear()  # the directory's watch reports the file, too
         assert not select.select([watch], [], [], 0)[0]
         append(path, "x")
         assert select.select([watch], [], [], 5)[0]

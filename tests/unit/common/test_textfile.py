@@ -15,7 +15,7 @@ import pytest
 from ssi.common.textfile import decode_text, split_lines
 from ssi.host.config import read_config
 from ssi.host.paths import TOP
-from ssi.node.state.inittab import parse_inittab
+from ssi.node.cluster.state.inittab import parse_inittab
 
 CONFIG = '# Köln\'s own\nKERNEL=/k/linux\nROOT="/my images/r"\t# tab\n'
 INITTAB = "# Köln's own\nid:3:initdefault:\nsv:3:respawn@1-2:/bin/service\t'a b'\n"

@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import enum
 import json
 from collections.abc import Callable, Mapping, Sequence
+from typing import Annotated, Literal
 
 import pytest
 from hypothesis import given
@@ -157,3 +159,37 @@ def test_any_message_is_no_error_or_raises_one_of_ours(message: dict[str, object
 def test_a_full_chunk_fits_into_a_line() -> None:
     data = wire.put_bytes(b"\xff" * wire.CHUNK)
     assert len(wire.encode({"is": "out", "id": 2**31, "data": data})) < wire.MAX_LINE
+
+
+class Color(enum.IntEnum):
+    RED = 1
+
+
+class Sample(wire.Record, kind="sample"):
+    count: int | None
+    name: Annotated[str, range(1, 4)] = "a"
+    pair: tuple[int, bytes] = (0, b"")
+    side: Literal["in", "out"] = "in"
+    colors: Mapping[int, Color] | None = None
+
+
+@pytest.mark.parametrize(
+    "sample", [Sample(0), Sample(None, "abc", (1, b"x"), "out", {7: Color.RED})]
+)
+def test_a_record_survives(sample: Sample) -> None:
+    assert wire.load(Sample, wire.decode(wire.encode(sample))) == sample
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"count": "1"}, {"count": False}, {"name": ""}, {"name": "abcd"}, {"pair": [1]},
+     {"pair": ["eA==", 1]}, {"side": "up"}, {"colors": {"7": 2}}, {"colors": {"x": 1}}],
+)  # fmt: skip
+def test_a_record_refuses_a_wrong_field(wrong: dict[str, object]) -> None:
+    with pytest.raises(ProtocolError, match="field"):
+        wire.load(Sample, {"count": 1, **wrong})
+
+
+def test_a_record_refuses_a_message_without_a_field() -> None:
+    with pytest.raises(ProtocolError, match="count"):
+        wire.load(Sample, {})

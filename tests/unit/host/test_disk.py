@@ -112,17 +112,17 @@ def test_a_really_full_disk_is_named_and_left_clean(tmp_path: Path) -> None:
 
 
 @contextlib.contextmanager
-def mounted_tmpfs(folder: Path, size: int) -> Iterator[None]:
+def mounted_tmpfs(directory: Path, size: int) -> Iterator[None]:
     import ctypes
 
     libc = ctypes.CDLL(None, use_errno=True)
     options = f"size={size}".encode()
-    if libc.mount(b"tmpfs", os.fsencode(folder), b"tmpfs", 0, options) != 0:
+    if libc.mount(b"tmpfs", os.fsencode(directory), b"tmpfs", 0, options) != 0:
         pytest.skip(f"mounting needs root: {os.strerror(ctypes.get_errno())}")
     try:
         yield
     finally:
-        assert libc.umount2(os.fsencode(folder), 0) == 0
+        assert libc.umount2(os.fsencode(directory), 0) == 0
 
 
 def test_a_disk_is_locked_until_the_last_process_that_inherited_the_lock_has_ended(

@@ -34,21 +34,21 @@ def test_a_machine_of_another_kind_is_refused(monkeypatch: pytest.MonkeyPatch) -
     assert "aarch64" in check.found
 
 
-def test_too_little_of_anything_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shortages_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(doctor, "NODE_MIB", 1 << 30)
     monkeypatch.setattr(doctor, "BUILD_MIB", 1 << 40)
-    monkeypatch.setattr(doctor, "KEEP_MIB", 1 << 40)
-    missing = {check.name for check in doctor._check_room() if check.state is State.MISSING}
+    monkeypatch.setattr(doctor, "STATE_MIB", 1 << 40)
+    missing = {check.name for check in doctor._check_space() if check.state is State.MISSING}
     assert missing == {"memory", "room for builds", "room for clusters"}
 
 
 def test_a_containers_memory_limit_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "memory.max").write_text(f"{64 << 20}\n")
     monkeypatch.setattr(doctor, "CONTAINER_LIMIT", tmp_path / "memory.max")
-    assert "64 MiB available, 480 are needed" in [check.found for check in doctor._check_room()]
+    assert "64 MiB available, 480 are needed" in [check.found for check in doctor._check_space()]
 
 
-def test_low_limits_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_low_limits_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resource, "getrlimit", lambda _: (10, 10))
     assert [check.state for check in doctor._check_limits()] == [State.MISSING] * 2
     monkeypatch.setattr(resource, "getrlimit", lambda _: (resource.RLIM_INFINITY, -1))
@@ -56,7 +56,7 @@ def test_low_limits_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("length", "state"), [(20, State.OK), (90, State.MISSING)])
-def test_long_paths_of_sockets_are_told(
+def test_long_socket_paths_are_reported(
     monkeypatch: pytest.MonkeyPatch, length: int, state: State
 ) -> None:
     monkeypatch.setattr(doctor, "runtime_dir", lambda: Path("/" + "x" * length))
@@ -69,7 +69,7 @@ def test_long_paths_of_sockets_are_told(
      (Need.EXTRA, State.OPTIONAL), (Need.OFFER, State.OPTIONAL)],
 )  # fmt: skip
 @pytest.mark.parametrize("sign", ["no-such-program-anywhere", "/no/such/file*"])
-def test_a_missing_package_is_told(need: Need, state: State, sign: str) -> None:
+def test_a_missing_package_is_reported(need: Need, state: State, sign: str) -> None:
     check = doctor._check_package(Package("cowsay", sign, need, "to say moo"))
     assert check.state is state
     assert "to say moo" in check.found
@@ -89,7 +89,7 @@ def kill_oneself() -> int:
     return 0
 
 
-def test_probes_say_why() -> None:
+def test_probes_give_the_reason() -> None:
     assert probes._try_in_child(lambda: 0) is None
     assert probes._try_in_child(lambda: errno.EPERM) == os.strerror(errno.EPERM)
     assert probes._try_in_child(kill_oneself) == "killed by signal 9"
@@ -102,7 +102,7 @@ def test_probes_say_why() -> None:
     assert probes.try_executable_memory() is None
 
 
-def test_our_list_says_what_a_package_is_for() -> None:
+def test_the_package_list_has_purposes() -> None:
     packages = {package.name: package for package in parse_packages(LIST.read_text())}
     assert packages["mmdebstrap"].need is Need.BUILD
     assert packages["gcc"].find()

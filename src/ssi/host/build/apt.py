@@ -27,15 +27,15 @@ SUITES = frozenset({
 
 OPTIONS = """\
 # Made by ssi; read after the host's own configuration, of which proxies and logins stay in force.
-Dir::Etc::sourcelist "{folder}/sources.list";
+Dir::Etc::sourcelist "{directory}/sources.list";
 Dir::Etc::sourceparts "-";
 Dir::Etc::preferences "-";
 Dir::Etc::preferencesparts "-";
-Dir::State "{folder}/state";
-Dir::State::lists "{folder}/lists";
-Dir::State::status "{folder}/status";
-Dir::Cache "{folder}/cache";
-Dir::Log "{folder}/log";
+Dir::State "{directory}/state";
+Dir::State::lists "{directory}/lists";
+Dir::State::status "{directory}/status";
+Dir::Cache "{directory}/cache";
+Dir::Log "{directory}/log";
 APT::Default-Release "";
 APT::Sandbox::User "root";
 APT::Architecture "{architecture}";
@@ -213,25 +213,25 @@ class Package:
 
 
 class Apt:
-    """An apt of our own in a folder of the cache."""
+    """An apt of our own in a directory of the cache."""
 
-    def __init__(self, folder: Path, mirror: Mirror) -> None:
+    def __init__(self, directory: Path, mirror: Mirror) -> None:
         require_tools("apt-get", "apt-cache")
-        self._folder = folder
+        self._directory = directory
         self._mirror = mirror
-        self._conf = folder / "apt.conf"
+        self._conf = directory / "apt.conf"
 
     def _write(self, suites: Sequence[str]) -> None:
         for name in ("lists/partial", "cache/archives/partial", "state", "log"):
-            (self._folder / name).mkdir(parents=True, exist_ok=True)
-        (self._folder / "status").touch()
-        key_file = self._folder / "mirror.asc"
+            (self._directory / name).mkdir(parents=True, exist_ok=True)
+        (self._directory / "status").touch()
+        key_file = self._directory / "mirror.asc"
         key_file.write_text(self._mirror.key)
         architecture = run(Command(["dpkg", "--print-architecture"])).strip()
-        options = OPTIONS.format(folder=self._folder, architecture=architecture)
+        options = OPTIONS.format(directory=self._directory, architecture=architecture)
         self._conf.write_text(options)
         lines = [self._mirror.line(suite, key_file) for suite in suites]
-        (self._folder / "sources.list").write_text("\n".join(lines) + "\n")
+        (self._directory / "sources.list").write_text("\n".join(lines) + "\n")
 
     def _run(self, program: str, *words: str, cwd: Path | None = None) -> str:
         return run(Command([program, "-q", "-c", self._conf, *words], cwd=cwd))
@@ -270,14 +270,14 @@ class Apt:
         fields = _parse_stanza(self._run("apt-cache", "--no-all-versions", "show", name))
         return Package(name, fields["version"], int(fields["size"]), fields["sha256"])
 
-    def download(self, package: Package, folder: Path) -> Path:
-        """Return the file of `package` in `folder`; download the file if missing."""
+    def download(self, package: Package, directory: Path) -> Path:
+        """Return the file of `package` in `directory`; download the file if missing."""
         version = package.version.replace(":", "%3a")
-        wanted = folder / f"{package.name}_{version}.deb"
+        wanted = directory / f"{package.name}_{version}.deb"
         if wanted.exists():
             return wanted
-        # apt resumes a partial download in the same folder.
-        fetching = folder / "fetching"
+        # apt resumes a partial download in the same directory.
+        fetching = directory / "fetching"
         fetching.mkdir(parents=True, exist_ok=True)
         self._run("apt-get", "download", f"{package.name}={package.version}", cwd=fetching)
         [found] = fetching.glob(f"{package.name}_*.deb")
@@ -286,7 +286,7 @@ class Apt:
 
 
 def unpack_deb(deb: Path, target: Path) -> None:
-    """Unpack the files of the package `deb` as the folder `target`."""
+    """Unpack the files of the package `deb` as the directory `target`."""
     with staged(target) as partial:
         partial.mkdir(parents=True)
         run(Command(["dpkg-deb", "-x", deb, partial]))

@@ -7,18 +7,18 @@ import dataclasses
 import shutil
 from pathlib import Path
 
-from ssi.host.build.compiled import NO_SYSLOG, SHARED
+from ssi.host.build.compiled import PRELOADED
 from ssi.host.build.digest import digest_files
 from ssi.host.build.inside import run_inside, unpacked
 from ssi.host.build.kernel import kernel_artifact
+from ssi.host.build.native import compile_program
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.overlay import COMMON_TREE, list_software
 from ssi.host.build.plan import Artifact, ensure, explain_stale
 from ssi.host.build.root import root_artifact, software_artifact
 from ssi.host.build.shipped import shipped_artifact
 from ssi.host.build.userland import find_mode, userland_artifact
-from ssi.host.native import compile_program
-from ssi.host.paths import NATIVE, SHIPPED, TOP, cache_dir
+from ssi.host.paths import SHIPPED, TOP, cache_dir
 
 __all__ = [
     "MADE", "Artifacts", "BuildOptions", "BuildStatus", "Report", "build", "find_artifacts",
@@ -72,7 +72,7 @@ def find_artifacts(suite: str = "trixie") -> Artifacts:
 def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
     maker = COMMON_TREE / "usr/sbin/cluster_mkinitrd"
     files = [maker, *list_software()]
-    source = NATIVE / "nosyslog.c"
+    sources = [path for library in PRELOADED for path in library.sources]
 
     def build(work: Path, report: Report) -> Path:
         report.step("pack the ramdisk")
@@ -83,14 +83,15 @@ def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
                 copy = ours / path.relative_to(TOP)
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(path, copy, follow_symlinks=False)
-            compile_program(source, root / NO_SYSLOG, SHARED)
+            for library in PRELOADED:
+                compile_program(library.sources, root / library.name, library.flags)
             said = run_inside(root, f"/usr/lib/ssi/{maker.relative_to(TOP)}", "/ramdisk.zst")
             (root / "ramdisk.zst").replace(target)
         report.note(f"the ramdisk has {said.partition(': ')[2].strip()}")
         return target
 
     file = f"ramdisk/{options.suite}/ramdisk.zst"
-    return Artifact("ramdisk", file, digest_files([*files, source], TOP), build, (userland,))
+    return Artifact("ramdisk", file, digest_files(files + sources, TOP), build, (userland,))
 
 
 def _plan_software(options: BuildOptions, userland: Artifact) -> tuple[Artifact, Artifact]:
@@ -113,7 +114,7 @@ def _plan(options: BuildOptions) -> dict[str, Artifact]:
 
 
 def is_current() -> bool:
-    """Tell whether all images are there, with this version's programs in them."""
+    """Return whether all images are there, with this version's programs in them."""
     built, options = find_artifacts(), BuildOptions()
     if not (built.kernel and built.ramdisk and built.root):
         return False

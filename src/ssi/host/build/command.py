@@ -34,7 +34,7 @@ FULL = "No space left on device"
 
 
 def system_path() -> str:
-    """Return the PATH for tools: a normal user's often lacks the sbin folders."""
+    """Return the PATH for tools: a normal user's often lacks the sbin directories."""
     return os.environ.get("PATH", "") + ":/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin"
 
 

@@ -7,7 +7,8 @@ import dataclasses
 import os
 from pathlib import Path
 
-from ssi.host import native, paths
+from ssi.host import paths
+from ssi.host.build import native
 from ssi.host.build.digest import list_files
 
 COMMAND = "usr/lib/ssi/command"
@@ -26,7 +27,7 @@ COMMAND_NAMES = (
 )  # fmt: skip
 
 PYTHON_PACKAGE = "usr/lib/python3/dist-packages/ssi"
-"""The package's path in the folder that every version of Debian's Python searches."""
+"""The package's path in the directory that every version of Debian's Python searches."""
 
 HOMECOMING = "usr/lib/ssi/homecoming"
 
@@ -36,57 +37,83 @@ SET_USER_ID = frozenset({HOMECOMING, RESTART})
 """Products that run as root for every caller."""
 
 CRIU = "usr/lib/ssi/criu"
-"""CRIU loads all files in this folder as plugins."""
-
-NO_SYSLOG = "usr/lib/ssi/nosyslog.so"
-"""A library for the ramdisk; the root has a copy for cluster_mkinitrd."""
+"""CRIU loads all files in this directory as plugins."""
 
 SHARED = ("-shared", "-fPIC", "-Wl,-z,defs", "-Wl,-z,relro,-z,now")
 
 STATIC = ("-static", "-Wl,-z,relro,-z,now")
 """Dynamic loading would take most of a program's time, and a static program suits any root."""
 
+ONLY_USED = ("-ffunction-sections", "-fdata-sections", "-Wl,--gc-sections")
+"""A product gets only those functions of a shared source file that the product calls."""
+
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Product:
-    """A file of the root that is compiled from `source`."""
+    """A file of the root that is compiled from `sources`."""
 
     name: str
-    source: str
+    sources: tuple[Path, ...]
     flags: tuple[str, ...]
     is_quick: bool = False
     """Whether the program must start quickly, because users wait."""
 
 
-PORTER_PARTS = sorted(
-    str(path) for path in paths.NATIVE.glob("porter/*.c") if path.stem != "porter"
+def _list_c(patterns: str) -> tuple[Path, ...]:
+    """Return the C files for patterns below native/, which have no suffix."""
+    return tuple(
+        path
+        for pattern in patterns.split()
+        # The compiler reports a missing file.
+        for path in sorted(paths.NATIVE.glob(f"{pattern}.c")) or [paths.NATIVE / f"{pattern}.c"]
+    )
+
+
+LAUNCHER = Product("usr/lib/ssi/launcher", _list_c("launcher/*"), STATIC)
+
+PORTER = Product("usr/lib/ssi/porter", _list_c("porter/* lib/buffer lib/messages"), STATIC)
+
+PRELOADED = tuple(
+    Product(f"usr/lib/ssi/{name}.so", _list_c(f"lib/{name}"), SHARED)
+    for name in ("joins", "controld")
 )
+"""Libraries for the ramdisk's daemons; the root has copies for cluster_mkinitrd."""
+
+_TRACER = "criu/client criu/proc criu/traced"
 
 PRODUCTS = (
-    Product(COMMAND, "command.c", STATIC, is_quick=True),
-    Product(ONNODE, "onnode.c", STATIC, is_quick=True),
-    Product("usr/lib/ssi/launcher", "launcher.c", STATIC),
-    Product("usr/lib/ssi/porter", "porter/porter.c", (*STATIC, *PORTER_PARTS)),
-    Product(HOMECOMING, "criu/homecoming.c", STATIC),
-    Product("usr/lib/ssi/enter", "criu/enter.c", STATIC),
-    Product("usr/lib/ssi/pager", "criu/pager.c", STATIC),
-    Product("usr/bin/checkpoint", "checkpoint.c", STATIC),
-    Product(RESTART, "restart.c", STATIC),
-    Product("usr/bin/bash-ll", "bash-ll.c", STATIC),
-    Product(f"{CRIU}/ssi.so", "criu/plugin.c", SHARED),
-    Product(f"{CRIU}.preload.so", "criu/preload.c", SHARED),
-    Product("usr/lib/ssi/levelled.so", "levelled.c", SHARED),
-    Product(NO_SYSLOG, "nosyslog.c", SHARED),
+    Product(COMMAND, _list_c("bin/command lib/local"), STATIC, is_quick=True),
+    Product(ONNODE, _list_c("bin/onnode bin/children lib/local"), STATIC, is_quick=True),
+    LAUNCHER,
+    PORTER,
+    Product(HOMECOMING, _list_c("criu/homecoming criu/client"), STATIC),
+    Product("usr/lib/ssi/enter", _list_c("criu/enter"), STATIC),
+    Product("usr/lib/ssi/pager", _list_c("criu/pager criu/proc"), STATIC),
+    Product("usr/bin/checkpoint", _list_c("bin/checkpoint bin/saved lib/local"), STATIC),
+    Product(RESTART, _list_c("bin/restart bin/saved lib/local"), STATIC),
+    Product("usr/bin/bash-ll", _list_c("bin/bash-ll"), STATIC),
+    Product(
+        f"{CRIU}/ssi.so",
+        _list_c(f"criu/plugin criu/become criu/loose criu/pagesource criu/transfer {_TRACER}"),
+        SHARED,
+    ),
+    Product(
+        f"{CRIU}.preload.so",
+        _list_c(f"criu/preload criu/libnet criu/places criu/unlinked criu/waits {_TRACER}"),
+        SHARED,
+    ),
+    Product("usr/lib/ssi/levelled.so", _list_c("lib/levelled"), SHARED),
+    *PRELOADED,
     # In /usr/lib, where every loader looks without having been told by ldconfig.
     Product(
-        "usr/lib/libssi.so.1", "libssi/libssi.c",
+        "usr/lib/libssi.so.1", _list_c("libssi/libssi lib/local"),
         (*SHARED, "-Wl,-soname,libssi.so.1",
          "-Xlinker", f"--version-script={paths.NATIVE / 'libssi/libssi.map'}"),
     ),
     # Static as well: linked with -lssi, as a user would, dbdemo would need this host's C library.
     Product(
-        "root/dbdemo/dbdemo", "dbdemo/dbdemo.c",
-        ("-static", f"-I{paths.NATIVE / 'libssi'}", str(paths.NATIVE / "libssi/libssi.c")),
+        "root/dbdemo/dbdemo", _list_c("dbdemo/dbdemo libssi/libssi lib/local"),
+        ("-static", f"-I{paths.NATIVE / 'libssi'}"),
     ),
 )  # fmt: skip
 
@@ -121,25 +148,25 @@ LINKS = {
     PYTHON_PACKAGE: "../../ssi/src/ssi",
 }
 
-FOLDERS = (
+DIRECTORIES = (
     "usr/include/sys", "usr/lib/python3", "usr/lib/python3/dist-packages", "root/dbdemo",
     CRIU_WITHOUT, "usr/share/man", "usr/share/man/man1", "usr/share/man/man3", "usr/share/man/man5",
 )  # fmt: skip
-"""Folders that may be missing in a root without a compiler or third-party Python modules."""
+"""Directories that may be missing in a root without a compiler or third-party Python modules."""
 
 
 def list_sources() -> list[Path]:
     """Return all files that the products are made from: all but the host's own program."""
-    return [path for path in list_files(paths.NATIVE) if path.name != "switch.c"]
+    return [path for path in list_files(paths.NATIVE) if path.parent.name != "switch"]
 
 
-def compile_products(folder: Path, more: tuple[str, ...] = ()) -> dict[str, Path]:
-    """Compile into `folder`, with `more` flags; return the files by their names in the root."""
+def compile_products(directory: Path, more: tuple[str, ...] = ()) -> dict[str, Path]:
+    """Compile into `directory`, with `more` flags; return the files by their names in the root."""
     files = {name: paths.NATIVE / source for name, source in SOURCES.items()}
     for product in PRODUCTS:
-        target = folder / Path(product.name).name
-        flags = (*product.flags, *more)
+        target = directory / Path(product.name).name
+        flags = (*product.flags, *ONLY_USED, *more)
         compiler = native.find_quick_compiler() if product.is_quick else "cc"
-        native.compile_program(paths.NATIVE / product.source, target, flags, compiler=compiler)
+        native.compile_program(product.sources, target, flags, compiler=compiler)
         files[product.name] = target
     return files

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import PurePath
-from typing import Protocol
+from typing import IO
 
 from ssi.common.errors import BuildError
 
@@ -20,16 +20,9 @@ ALIGN = 4
 MAX_SIZE = 0xFFFFFFFF
 
 
-class Sink(Protocol):
-    """Where bytes go."""
-
-    def write(self, data: bytes, /) -> int:
-        """Take `data`."""
-
-
 @dataclasses.dataclass(frozen=True, slots=True)
 class Entry:
-    """A file, folder, link or device of an archive; `mode` says which. All belong to root.
+    """A file, directory, link or device of an archive; `mode` says which. All belong to root.
 
     Times are left out, so that the same contents give the same archive.
     """
@@ -40,8 +33,8 @@ class Entry:
     device: tuple[int, int] = (0, 0)
 
 
-def make_folder(path: str, mode: int = 0o755) -> Entry:
-    """Return an entry for a folder."""
+def make_directory(path: str, mode: int = 0o755) -> Entry:
+    """Return an entry for a directory."""
     return Entry(path, stat.S_IFDIR | mode)
 
 
@@ -78,10 +71,9 @@ def render_entry(entry: Entry, inode: int) -> bytes:
     return header + name + _pad(len(header) + len(name)) + data + _pad(len(data))
 
 
-def write_archive(entries: Iterable[Entry], sink: Sink) -> int:
-    """Write `entries` to `sink`, folders before their contents; return the size."""
+def write_archive(entries: Iterable[Entry], sink: IO[bytes]) -> int:
+    """Write `entries` to `sink`, directories before their contents; return the size."""
     size = 0
-    inode = 0
     for inode, entry in enumerate(sorted(entries, key=lambda entry: entry.path.split("/")), 1):
         size += sink.write(render_entry(entry, inode))
     size += sink.write(render_entry(Entry(TRAILER, 0), 0))
@@ -102,7 +94,7 @@ def read_archive(data: bytes) -> Iterator[Entry]:
         start += size + len(_pad(size))
 
 
-def add_folders(entries: Mapping[str, Entry]) -> list[Entry]:
-    """Return `entries` with the folders that they need."""
-    folders = {str(parent) for path in entries for parent in PurePath(path).parents} - {"/"}
-    return [*entries.values(), *map(make_folder, folders - entries.keys())]
+def add_directories(entries: Mapping[str, Entry]) -> list[Entry]:
+    """Return `entries` with the directories that they need."""
+    directories = {str(parent) for path in entries for parent in PurePath(path).parents} - {"/"}
+    return [*entries.values(), *map(make_directory, directories - entries.keys())]

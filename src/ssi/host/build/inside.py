@@ -14,7 +14,7 @@ from ssi.host.build.plan import remove
 
 @contextlib.contextmanager
 def unpacked(userland: Path, root: Path) -> Iterator[Path]:
-    """Unpack the tar `userland` into the folder `root` for the duration of the block."""
+    """Unpack the tar `userland` into the directory `root` for the duration of the block."""
     remove(root)
     root.mkdir()
     try:
@@ -27,6 +27,6 @@ def unpacked(userland: Path, root: Path) -> Iterator[Path]:
 
 
 def run_inside(root: Path, *words: str) -> str:
-    """Run a command whose root is the folder `root`; return the command's output."""
+    """Run a command whose root is the directory `root`; return the command's output."""
     user = ["--user", "--map-root-user"] if os.getuid() else []
     return run(Command(["unshare", *user, f"--root={root}", *words]))

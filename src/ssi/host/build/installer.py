@@ -42,21 +42,21 @@ class Installation:
     """A tar with the distribution's files. None for a disk in use: only our files are renewed."""
 
 
-def installer_argv(wishes: Installation, folder: Path) -> list[str]:
-    """Return the command that runs the installer, with its sockets in `folder`."""
+def installer_argv(wishes: Installation, directory: Path) -> list[str]:
+    """Return the command that runs the installer, with its sockets in `directory`."""
     making = [
         f"ubd2r={wishes.userland}", "ssi.table=ssi:root", "ssi.journals=16", "ssi.journal_mib=8",
     ]  # fmt: skip
     return [
         os.fspath(wishes.kernel),
         "mem=256M",
-        "umid=install", f"uml_dir={folder}",
+        "umid=install", f"uml_dir={directory}",
         f"initrd={wishes.ramdisk}", "rdinit=/sbin/install-root",
         f"ubd0={wishes.disk}",
         # r: tars are disks that are only read.
         f"ubd1r={wishes.software}",
         "con=null", "con0=null,fd:1", "ssl=null",
-        f"mconsole=notify:{folder}/notify",
+        f"mconsole=notify:{directory}/notify",
         "seccomp=on", "panic=-1", "noreboot", "quiet",
         *(making if wishes.userland else ()),
     ]  # fmt: skip
@@ -82,18 +82,18 @@ class Outcome:
             self._hear(notification.text.removeprefix(PREFIX))
 
 
-async def _run(wishes: Installation, folder: Path, log: Path, outcome: Outcome) -> str:
+async def _run(wishes: Installation, directory: Path, log: Path, outcome: Outcome) -> str:
     """Run the installer; return the failure of the process itself, or an empty string."""
     become_subreaper()
-    notify = NotifySocket(folder / "notify")
-    notify.hear = outcome.take
-    with contextlib.closing(notify), log.open("wb") as file, Links(folder / "file") as links:
+    notify = NotifySocket(directory / "notify")
+    notify.on_notification = outcome.take
+    with contextlib.closing(notify), log.open("wb") as file, Links(directory / "file") as links:
         wishes = Installation(
             wishes.kernel, links.name(wishes.ramdisk, "ramdisk"), links.name(wishes.disk, "disk"),
             links.name(wishes.software, "software"),
             links.name(wishes.userland, "userland") if wishes.userland else None,
         )  # fmt: skip
-        process = await UmlProcess.start(installer_argv(wishes, folder), pass_fds=(), log=file)
+        process = await UmlProcess.start(installer_argv(wishes, directory), pass_fds=(), log=file)
         try:
             async with asyncio.timeout(DEADLINE_S):
                 await process.wait()
@@ -119,12 +119,12 @@ def install(wishes: Installation, log: Path, hear: Callable[[str], None]) -> Non
     # In a short path: the sockets' names have 107 bytes.
     base = tempfile.gettempdir()
     fits = is_plain(base) and len(base) < SHORT
-    folder = Path(tempfile.mkdtemp(prefix="ssi-install-", dir=base if fits else "/tmp"))
+    directory = Path(tempfile.mkdtemp(prefix="ssi-install-", dir=base if fits else "/tmp"))
     outcome = Outcome(hear)
     try:
-        trouble = asyncio.run(_run(wishes, folder, log, outcome))
+        trouble = asyncio.run(_run(wishes, directory, log, outcome))
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
     if outcome.done:
         return
     if shutil.disk_usage(wishes.disk.parent).free < 1 << 20:

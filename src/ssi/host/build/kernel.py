@@ -25,7 +25,7 @@ TIMESTAMP = "Thu Jan  1 00:00:00 UTC 1970"
 """For the kernel's banner: builds of the same sources are identical, and ccache hits."""
 
 NOT_KERNEL = frozenset({"scripts", "tools", "Documentation"})
-"""Folders whose objects are for the build itself."""
+"""Directories whose objects are for the build itself."""
 
 STEP = re.compile(r"  (CC|AS) +\S+\.o")
 
@@ -81,9 +81,9 @@ def _compile(tree: Path, work: Path, report: Report) -> None:
 def _count_objects(tree: Path) -> int:
     """Return how many objects of the kernel are compiled already."""
     count = 0
-    for base, folders, names in os.walk(tree):
+    for base, directories, names in os.walk(tree):
         if base == os.fspath(tree):
-            folders[:] = [name for name in folders if name not in NOT_KERNEL]
+            directories[:] = [name for name in directories if name not in NOT_KERNEL]
         count += sum(name.endswith(".o") for name in names)
     return count
 
@@ -120,6 +120,6 @@ def _read_compiler() -> str:
     gcc = find_tool("gcc")
     if not gcc:
         return "none"
-    # ccache's own folder in the PATH must not count as another compiler.
+    # ccache's own directory in the PATH must not count as another compiler.
     real = shutil.which("gcc", path="/usr/bin:/bin") or gcc
     return run(Command([real, "-dumpfullversion", "-dumpmachine"])).replace("\n", " ").strip()

@@ -65,14 +65,14 @@ def _member(name: str, mode: int, size: int = 0) -> tarfile.TarInfo:
     return member
 
 
-def _folders(names: Iterable[str]) -> list[str]:
-    """Return the folders of ours that no package makes, parents first."""
+def _directories(names: Iterable[str]) -> list[str]:
+    """Return the directories of ours that no package makes, parents first."""
     ours = {
         os.fspath(parent)
         for name in names if name.startswith(f"{OURS}/")
         for parent in Path(name).parents if len(parent.parts) >= len(Path(OURS).parts)
     }  # fmt: skip
-    return sorted({*ours, *compiled.FOLDERS})
+    return sorted({*ours, *compiled.DIRECTORIES})
 
 
 def _add_link(tar: tarfile.TarFile, name: str, goal: str) -> None:
@@ -93,22 +93,22 @@ def _add(tar: tarfile.TarFile, name: str, path: Path) -> None:
         tar.addfile(_member(name, mode, status.st_size), file)
 
 
-def _make_pages(folder: Path) -> dict[str, Path]:
+def _make_pages(directory: Path) -> dict[str, Path]:
     """Return the manual pages by their paths in the root; the host imports no code of the nodes."""
     argv = [sys.executable, "-P", "-m", "ssi.manual.node", str(NATIVE / "libssi/ssi.h")]
-    run(Command([*argv, folder / "usr/share/man"], env={"PYTHONPATH": str(TOP / "src")}))
-    return {str(path.relative_to(folder)): path for path in list_files(folder)}
+    run(Command([*argv, directory / "usr/share/man"], env={"PYTHONPATH": str(TOP / "src")}))
+    return {str(path.relative_to(directory)): path for path in list_files(directory)}
 
 
 def write_overlay(recipe: Recipe, target: Path) -> None:
     """Write the tar with our own files; the same files give the same tar."""
     files = {name: path for path, name in list_overlay(recipe)}
     with (
-        tempfile.TemporaryDirectory(prefix="ssi-root-") as folder,
+        tempfile.TemporaryDirectory(prefix="ssi-root-") as directory,
         tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar,
     ):
-        files |= _make_pages(Path(folder) / "pages")
-        _write_files(tar, {**compiled.compile_products(Path(folder)), **files})
+        files |= _make_pages(Path(directory) / "pages")
+        _write_files(tar, {**compiled.compile_products(Path(directory)), **files})
         for name, text in generated_files().items():
             data = text.encode()
             tar.addfile(_member(name, 0o644, len(data)), io.BytesIO(data))
@@ -117,7 +117,7 @@ def write_overlay(recipe: Recipe, target: Path) -> None:
 
 
 def _write_files(tar: tarfile.TarFile, files: Mapping[str, Path]) -> None:
-    for name in _folders(files):
+    for name in _directories(files):
         member = _member(name, 0o755)
         member.type = tarfile.DIRTYPE
         tar.addfile(member)

@@ -15,7 +15,7 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.host.build.digest import digest_file, digest_text
 from ssi.host.build.options import Report
-from ssi.host.disk import copy_disk
+from ssi.host.disk import copy_disk, try_lock
 from ssi.host.paths import cache_dir, make_own, work_dir
 
 FORMAT = 1
@@ -26,8 +26,8 @@ FORMAT = 1
 class Artifact:
     """A file in the cache.
 
-    `build` gets its own folder, which keeps the files of an interrupted build, and returns the
-    finished file in that folder. Artifacts in `needs` are made first.
+    `build` gets its own directory, which keeps the files of an interrupted build, and returns the
+    finished file in that directory. Artifacts in `needs` are made first.
     """
 
     name: str
@@ -50,7 +50,7 @@ class Artifact:
 
     @property
     def work(self) -> Path:
-        """The artifact's build folder."""
+        """The artifact's build directory."""
         return work_dir() / self.file
 
     def all_inputs(self) -> dict[str, str]:
@@ -98,34 +98,32 @@ def locked(name: str, report: Report) -> Iterator[None]:
     path = cache_dir() / "locks" / name.replace("/", "-")
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("w") as file:
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(file):
             report.note(f"waiting for another build of {name}")
             fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
 @contextlib.contextmanager
-def explain_disk(folder: Path) -> Iterator[None]:
+def explain_disk(directory: Path) -> Iterator[None]:
     """Turn a full or unwritable disk into a one-line error with the remedy."""
     try:
         yield
     except OSError as error:
         if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-            raise full_disk(folder) from error
+            raise full_disk(directory) from error
         if error.errno in {errno.EACCES, errno.EROFS, errno.EPERM}:
             raise BuildError(
-                f"{error.filename or folder}: {error.strerror}",
-                hint="point XDG_CACHE_HOME to a folder of yours",
+                f"{error.filename or directory}: {error.strerror}",
+                hint="point XDG_CACHE_HOME to a directory of yours",
             ) from error
         raise
 
 
-def full_disk(folder: Path) -> BuildError:
+def full_disk(directory: Path) -> BuildError:
     """Return the error for a disk without room."""
     return BuildError(
-        f"no room left on the disk that holds {folder}",
+        f"no room left on the disk that holds {directory}",
         hint="free some space (a build needs 4 GB), or point XDG_CACHE_HOME to a larger disk;"
         " then build again: the build resumes",
     )
@@ -175,7 +173,7 @@ def ensure(artifact: Artifact, report: Report, *, force: bool = False) -> Path:
 
 
 def remove(path: Path) -> None:
-    """Remove `path`, a file or a folder, if it is there."""
+    """Remove `path`, a file or a directory, if it is there."""
     if path.is_dir() and not path.is_symlink():
         shutil.rmtree(path)
     else:

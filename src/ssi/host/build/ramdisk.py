@@ -37,11 +37,11 @@ PACKAGES = ("node", "common")
 """Our packages in the ramdisk; the rest of `ssi` is for the host."""
 
 OURS = "/usr/lib/ssi"
-NO_SYSLOG = f"{OURS}/nosyslog.so"
-PROGRAM_FOLDERS = "/usr/sbin:/usr/bin"
-LIBRARY_FOLDERS = ("usr/lib/*-linux-gnu", "usr/lib64", "usr/lib")
+PRELOADED = ("joins.so", "controld.so")
+PROGRAM_DIRECTORIES = "/usr/sbin:/usr/bin"
+LIBRARY_DIRECTORIES = ("usr/lib/*-linux-gnu", "usr/lib64", "usr/lib")
 MERGED = ("bin/", "sbin/", "lib/", "lib64/")
-"""Folders that are links into /usr."""
+"""Directories that are links into /usr."""
 
 LEVEL = 9
 """Higher compression levels save one percent, and take more memory than a small node may have."""
@@ -70,7 +70,7 @@ class Manifest:
     busybox: str
     programs: tuple[str, ...]
     libraries: tuple[str, ...]
-    folders: tuple[str, ...]
+    directories: tuple[str, ...]
     links: tuple[tuple[str, str], ...]
     modules: tuple[str, ...]
     without: frozenset[str]
@@ -81,12 +81,12 @@ class Manifest:
         """Read manifest.toml."""
         table = tomllib.loads(text)
         python = table.pop("python")
-        known = {"busybox", "programs", "optional", "libraries", "folders", "links"}
+        known = {"busybox", "programs", "optional", "libraries", "directories", "links"}
         if unknown := (table.keys() - known) | (python.keys() - {"modules", "without"}):
             raise UsageError(f"manifest.toml: unknown key {min(unknown)}")
         return cls(
             table["busybox"], tuple(table["programs"]), tuple(table["libraries"]),
-            tuple(table["folders"]), tuple(table["links"].items()),
+            tuple(table["directories"]), tuple(table["links"].items()),
             tuple(python["modules"]), frozenset(python["without"]),
             tuple(table.get("optional", ())),
         )  # fmt: skip
@@ -135,10 +135,11 @@ class RamdiskBuilder:
         self._add_own_tree()
         self._add_programs()
         self._add_python()
-        self._add_elf(Path(NO_SYSLOG))
+        for name in PRELOADED:
+            self._add_elf(Path(OURS, name))
         self._add_libraries()
         self._add_frame()
-        return cpio.add_folders(self._entries)
+        return cpio.add_directories(self._entries)
 
     def _add_release(self, kernel: str | None) -> None:
         release = Path("/etc/os-release")
@@ -205,7 +206,9 @@ class RamdiskBuilder:
 
     def _add_libraries(self) -> None:
         for pattern in self._manifest.libraries:
-            found = [path for top in LIBRARY_FOLDERS for path in Path("/").glob(f"{top}/{pattern}")]
+            found = [
+                path for top in LIBRARY_DIRECTORIES for path in Path("/").glob(f"{top}/{pattern}")
+            ]
             if not found:
                 raise BuildError(f"the userland has no library {pattern}")
             for path in found:
@@ -218,8 +221,8 @@ class RamdiskBuilder:
     def _add_frame(self) -> None:
         for path, goal in self._manifest.links:
             self._add(cpio.make_link(path, goal))
-        for path in self._manifest.folders:
-            self._add(cpio.make_folder(path, 0o1777 if path == "/tmp" else 0o755))
+        for path in self._manifest.directories:
+            self._add(cpio.make_directory(path, 0o1777 if path == "/tmp" else 0o755))
         # The kernel opens /dev/console before any program can create the device.
         self._add(cpio.make_character_device("/dev/console", 5, 1))
         self._add(cpio.make_character_device("/dev/null", 1, 3, 0o666))
@@ -234,7 +237,7 @@ def _run(*argv: str | Path) -> str:
 
 def find_program(name: str) -> Path:
     """Return a program of this system, or raise BuildError."""
-    found = shutil.which(name, path=PROGRAM_FOLDERS)
+    found = shutil.which(name, path=PROGRAM_DIRECTORIES)
     if not found:
         raise BuildError(f"the userland has no program {name}, which the ramdisk needs")
     return Path(found)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A recipe: a folder that says how a distribution becomes the nodes' userland."""
+"""A recipe: a directory that says how a distribution becomes the nodes' userland."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ LISTS = ("stable", "cluster", "comfort", "leave_out", "keep", "least")
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Recipe:
-    """A recipe's folder and the settings of its recipe.toml."""
+    """A recipe's directory and the settings of its recipe.toml."""
 
-    folder: Path
+    directory: Path
     name: str
     stable: tuple[str, ...]
     cluster: tuple[str, ...]
@@ -34,32 +34,32 @@ class Recipe:
     @property
     def bootstrap(self) -> Path:
         """The program that makes the userland; where there is none, mmdebstrap does."""
-        return self.folder / "bootstrap"
+        return self.directory / "bootstrap"
 
     @property
     def customize(self) -> Path:
         """The program that completes the userland."""
-        return self.folder / "customize"
+        return self.directory / "customize"
 
     @property
     def tree(self) -> Path:
         """The files that are copied over the userland."""
-        return self.folder / "tree"
+        return self.directory / "tree"
 
     def packages(self, include: tuple[str, ...]) -> list[str]:
         """Return the packages to install, with the user's additions in `include`."""
         return sorted({*self.cluster, *self.comfort, *include})
 
 
-def read_recipe(folder: Path | None) -> Recipe:
-    """Read the recipe in `folder`; None is Debian's."""
-    folder = (folder or DEFAULT).resolve()
-    path = folder / "recipe.toml"
+def read_recipe(directory: Path | None) -> Recipe:
+    """Read the recipe in `directory`; None is Debian's."""
+    directory = (directory or DEFAULT).resolve()
+    path = directory / "recipe.toml"
     try:
         table = tomllib.loads(read_text(path))
     except OSError as error:
         raise UsageError(
-            f"{path}: {error.strerror}", hint=f"a recipe is a folder like {DEFAULT}"
+            f"{path}: {error.strerror}", hint=f"a recipe is a directory like {DEFAULT}"
         ) from error
     except tomllib.TOMLDecodeError as error:
         raise UsageError(f"{path}: {error}") from error
@@ -69,9 +69,9 @@ def read_recipe(folder: Path | None) -> Recipe:
         words = table.get(key, [])
         if not isinstance(words, list) or not all(isinstance(word, str) for word in words):
             raise UsageError(f"{path}: {key} is not a list of words")
-    name = str(table.get("name", folder.name))
+    name = str(table.get("name", directory.name))
     lists = {key: tuple(table.get(key, ())) for key in LISTS}
-    for program in (folder / "bootstrap", folder / "customize"):
+    for program in (directory / "bootstrap", directory / "customize"):
         if program.exists() and not os.access(program, os.X_OK):
             raise UsageError(f"{program} is not executable", hint=f"chmod +x {program}")
-    return Recipe(folder, name, **lists)
+    return Recipe(directory, name, **lists)

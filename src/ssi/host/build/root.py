@@ -5,8 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ssi.host import native
-from ssi.host.build import compiled, overlay
+from ssi.host.build import compiled, native, overlay
 from ssi.host.build.digest import digest_file, digest_files, digest_text, list_files
 from ssi.host.build.installer import Installation, install
 from ssi.host.build.options import BuildOptions, Report

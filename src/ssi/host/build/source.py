@@ -82,7 +82,7 @@ def source_inputs(source: Path | None) -> dict[str, str]:
     if source.is_dir():
         return {**inputs, "source": f"{source.resolve()} {digest_tree_state(source)}"}
     if not source.is_file():
-        raise UsageError(f"--source {source}: no such tarball or folder")
+        raise UsageError(f"--source {source}: no such tarball or directory")
     return {**inputs, "source": digest_file(source)}
 
 
@@ -100,16 +100,16 @@ def fetch_tarball(series: Series, work: Path, report: Report) -> Path:
 
 
 def _open_package(apt: Apt, package: Package, work: Path, report: Report) -> Path:
-    folder = work / f"{package.name}-{package.version}"
-    if not folder.exists():
+    directory = work / f"{package.name}-{package.version}"
+    if not directory.exists():
         report.step(f"download {package.name} {package.version} ({package.size >> 20} MiB)")
         deb = apt.download(package, work)
-        unpack_deb(deb, folder)
+        unpack_deb(deb, directory)
         deb.unlink()
         for other in work.glob("linux-source-*"):
-            if other != folder:  # an older version: its room is needed
+            if other != directory:  # an older version: its room is needed
                 remove(other)
-    [tarball] = folder.glob("usr/src/linux-source-*.tar.*")
+    [tarball] = directory.glob("usr/src/linux-source-*.tar.*")
     return tarball
 
 

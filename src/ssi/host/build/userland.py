@@ -111,8 +111,8 @@ PHASES = (
 
 
 @contextlib.contextmanager
-def _open_folder() -> Iterator[Path]:
-    """Yield a folder that mmdebstrap's root can read: that user cannot enter a closed home."""
+def _open_directory() -> Iterator[Path]:
+    """Yield a directory that mmdebstrap's root can read: that user cannot enter a closed home."""
     with tempfile.TemporaryDirectory(prefix="ssi-recipe-") as name:
         Path(name).chmod(0o755)
         yield Path(name)
@@ -139,10 +139,10 @@ def _bootstrap(
     check_versions(recipe, suite, lambda name: apt.newest(name).version)
     mode, settings = find_mode(), read_acquire_options()
     try:
-        with _open_folder() as folder:
-            if recipe.folder == DEFAULT.resolve():
-                Path(shutil.copy(recipe.customize, folder)).chmod(0o755)
-                recipe = dataclasses.replace(recipe, folder=folder)
+        with _open_directory() as directory:
+            if recipe.directory == DEFAULT.resolve():
+                Path(shutil.copy(recipe.customize, directory)).chmod(0o755)
+                recipe = dataclasses.replace(recipe, directory=directory)
             argv = mmdebstrap_argv(recipe, suite, packages, mode, settings, target)
             sources = _sources(recipe, suite, work)
             # SOURCE_DATE_EPOCH: two builds from the same packages are the same, files' times too.
@@ -162,7 +162,7 @@ def userland_artifact(options: BuildOptions) -> Artifact:
     packages = recipe.packages(options.include)
     programs = [path for path in (recipe.bootstrap, recipe.customize) if path.exists()]
     inputs = {
-        **digest_files(programs, recipe.folder),
+        **digest_files(programs, recipe.directory),
         **digest_files([Path(__file__)], Path(__file__).parent),
         "suite": options.suite,
         "packages": " ".join(packages),
@@ -170,7 +170,7 @@ def userland_artifact(options: BuildOptions) -> Artifact:
         "recipe": recipe.name,
     }
     # The default recipe is the same wherever `ssi` is installed: all installations share its image.
-    place = "" if recipe.folder == DEFAULT.resolve() else recipe.folder
+    place = "" if recipe.directory == DEFAULT.resolve() else recipe.directory
     variant = digest_text(f"{place} {' '.join(sorted(set(options.include)))}")[:8]
 
     def build(work: Path, report: Report) -> Path:

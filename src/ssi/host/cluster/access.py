@@ -11,10 +11,11 @@ from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import parse_node
 from ssi.common.wire import Message
 from ssi.host.cluster.client import connect, converse
+from ssi.host.cluster.requests import Add, Facts, Net, Remove, Request, Status
 from ssi.host.cluster.running import running
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.net.faults import Faults, parse_faults
-from ssi.monitor.access import Access, ClusterEnded, Hear, HostFacts
+from ssi.monitor.access import Access, ClusterEnded, HostFacts, OnOutput
 
 
 class HostAccess(Access):
@@ -25,9 +26,9 @@ class HostAccess(Access):
         self.place = place
         self._changing_faults = asyncio.Lock()
 
-    async def run(self, argv: Sequence[str], hear: Hear, *, turn: int = 0) -> None:
+    async def run(self, argv: Sequence[str], on_output: OnOutput, *, turn: int = 0) -> None:
         try:
-            status = await self._request({"do": "status"})
+            status = await self._request(Status())
         except SsiError as error:
             raise ClusterEnded(f"{self.name} has ended") from error
         ready = [node["node"] for node in status["nodes"] if node["state"] == "ready"]
@@ -35,20 +36,21 @@ class HostAccess(Access):
             raise NodeLost("no node is up")
         async with running(self.place, ready[turn % len(ready)], argv) as command:
             async for data in command.read():
-                hear(data)
+                on_output(data)
 
-    async def follow_host(self, hear: Callable[[HostFacts], None]) -> None:
+    async def follow_host(self, on_facts: Callable[[HostFacts], None]) -> None:
         async with connect(self.place) as line:
-            await converse(line, {"do": "facts"}, lambda told: hear(wire.load(HostFacts, told)))
+            await converse(line, Facts(), lambda facts: on_facts(wire.load(HostFacts, facts)))
 
-    async def control(self, verb: str, *words: str) -> None:
+    async def control(self, verb: str, *arguments: str) -> None:
         if verb != "net":
-            await self._request({"do": verb, "nodes": [parse_node(word) for word in words]})
+            nodes = [parse_node(text) for text in arguments]
+            await self._request({"add": Add, "rm": Remove}[verb](nodes))
             return
         async with self._changing_faults:
-            now = Faults.from_json((await self._request({"do": "net"})).get("faults"))
-            await self._request({"do": "net", "faults": parse_faults(words, now).to_json()})
+            now = Faults.from_json((await self._request(Net())).get("faults"))
+            await self._request(Net(parse_faults(arguments, now).to_json()))
 
-    async def _request(self, request: Message) -> Message:
+    async def _request(self, request: Request) -> Message:
         async with connect(self.place) as line:
             return await converse(line, request, lambda _: None, notices=False)

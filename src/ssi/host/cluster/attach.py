@@ -9,10 +9,11 @@ import enum
 import os
 import signal
 
-from ssi.common import wire
+from ssi.common.hostmessages import ConsoleSize
 from ssi.common.line import Line
 from ssi.common.wire import Message
 from ssi.host.cluster.client import connect, converse
+from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.terminal import raw_terminal
 
@@ -25,30 +26,30 @@ class _Session:
         self._line = line
         self.left = asyncio.Event()
 
-    def hear(self, message: Message) -> None:
+    def on_message(self, message: Message) -> None:
         """Show the console's output."""
-        if message.get("is") == "console":
-            data = wire.get_bytes(message, "data")
-            rest = data
+        if output := ConsoleOutput.match(message):
+            rest = output.data
             while rest:
                 rest = rest[os.write(1, rest) :]
-            self._line.post({"is": "seen", "bytes": len(data)})
+            self._line.post(ConsoleSeen(len(output.data)))
 
     def type(self) -> None:
         """Send the typed input."""
         data = os.read(0, 4096)
         typed, detach, _ = data.partition(DETACH)
         if typed:
-            self._line.post({"is": "type", "data": wire.put_bytes(typed)})
+            self._line.post(ConsoleInput(typed))
         if detach or not data:
             asyncio.get_running_loop().remove_reader(0)
             self.left.set()
 
-    def tell_size(self) -> None:
-        """Tell the node how large this terminal is."""
+    def send_size(self) -> None:
+        """Send the node this terminal's size."""
         with contextlib.suppress(OSError):
             size = os.get_terminal_size(0)
-            self._line.post({"is": "size", "rows": size.lines, "columns": size.columns})
+            if size.lines and size.columns:  # a serial line has no size
+                self._line.post(ConsoleSize(size.lines, size.columns))
 
 
 class End(enum.Enum):
@@ -63,13 +64,13 @@ async def _attach(place: ClusterPlace, node: int) -> End:
     loop = asyncio.get_running_loop()
     async with connect(place) as line:
         session = _Session(line)
-        request = {"do": "console", "node": node, "past": True}
-        talking = asyncio.create_task(converse(line, request, session.hear))
+        request = Attach(node, past=True)
+        talking = asyncio.create_task(converse(line, request, session.on_message))
         leaving = asyncio.create_task(session.left.wait())
-        loop.add_signal_handler(signal.SIGWINCH, session.tell_size)
+        loop.add_signal_handler(signal.SIGWINCH, session.send_size)
         try:
             await asyncio.sleep(0)  # the request first
-            session.tell_size()
+            session.send_size()
             try:
                 loop.add_reader(0, session.type)
             except PermissionError:  # a file, which epoll refuses because it is always readable

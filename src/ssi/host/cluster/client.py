@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any
 
 from ssi.common import wire
@@ -18,8 +18,9 @@ from ssi.host.cluster.spec import ClusterPlace
 
 if TYPE_CHECKING:
     from ssi.common.line import Line
+    from ssi.host.cluster.requests import Request
 
-Hear = Callable[[Message], None]
+OnEvent = Callable[[Message], None]
 
 
 def explain_missing(place: ClusterPlace, error: OSError) -> SsiError:
@@ -49,13 +50,13 @@ async def connect(place: ClusterPlace) -> AsyncIterator[Line]:
 
 
 async def converse(
-    line: Line, request: Mapping[str, object], hear: Hear, *, notices: bool = True
+    line: Line, request: Request, on_event: OnEvent, *, notices: bool = True
 ) -> dict[str, Any]:
-    """Send `request`, pass the events before the answer to `hear`, and return the answer.
+    """Send `request`, pass the events before the answer to `on_event`, and return the answer.
 
     With `notices`, the supervisor's notices of lost nodes and the like go to standard error.
     """
-    await line.send({**request, "person": sys.stderr.isatty()})
+    await line.send({**request.dump(), "person": sys.stderr.isatty()})
     while (message := await line.receive()) is not None:
         wire.raise_error(message)
         if message.get("is") == "done":
@@ -65,31 +66,31 @@ async def converse(
             end = "\r\n" if sys.stderr.isatty() else "\n"
             sys.stderr.write(f"ssi: {wire.get_text(message, 'text')}{end}")
         else:
-            hear(message)
+            on_event(message)
     raise NodeLost("the supervisor ended during the request", hint="see `ssi ls`")
 
 
 def ask(
     place: ClusterPlace,
-    request: Mapping[str, object],
-    hear: Hear = lambda _: None,
+    request: Request,
+    on_event: OnEvent = lambda _: None,
     *,
-    within_s: float | None = None,
+    timeout_s: float | None = None,
 ) -> Message:
-    """Send one request and return its answer; `hear` gets the events before the answer.
+    """Send one request and return its answer; `on_event` gets the events before the answer.
 
-    Raises the supervisor's error, or TimedOut after `within_s` seconds.
+    Raises the supervisor's error, or TimedOut after `timeout_s` seconds.
     """
     import asyncio  # noqa: PLC0415 - see above
 
     async def talk() -> Message:
-        async with asyncio.timeout(within_s), connect(place) as line:
-            return await converse(line, request, hear)
+        async with asyncio.timeout(timeout_s), connect(place) as line:
+            return await converse(line, request, on_event)
 
     try:
         return asyncio.run(talk())
     except TimeoutError as error:
         raise TimedOut(
-            f"cluster {place.id}: its supervisor did not answer in {within_s:.0f} s",
+            f"cluster {place.id}: its supervisor did not answer in {timeout_s:.0f} s",
             hint="`ssi clean --force` ends the supervisor",
         ) from error

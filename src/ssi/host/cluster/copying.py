@@ -16,7 +16,6 @@ from ssi.host.cluster.remote import Manner, run_command
 from ssi.host.cluster.spec import ClusterPlace
 
 NAME = "ssi"
-NOT_FOUND = 127
 
 
 def _remote(how: str, node: int, *paths: str) -> list[str]:
@@ -39,7 +38,7 @@ class _Local(threading.Thread):
             with open(self._fd, self._mode, buffering=0) as stream:  # noqa: PTH123
                 self._work(self._copy, stream)
         except BrokenPipeError:
-            self._copy.failed = True  # the other end has said why
+            self._copy.failed = True  # the other end has reported why
         except (CopyError, OSError) as error:
             self._copy.failed = True
             filecopy.report(NAME, error)

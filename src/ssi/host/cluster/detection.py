@@ -9,8 +9,8 @@ import time
 from collections.abc import Collection, Mapping
 
 from ssi.common import totem
-from ssi.common.nodes import MAX_NODE, fold_nodes
-from ssi.common.wire import Message, get_ints
+from ssi.common.hostmessages import Heard
+from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.fencing import Crash
 from ssi.host.cluster.member import Member
 from ssi.host.cluster.suspects import Suspects
@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 AGAIN_S = 0.2
 """corosync drops a leave that comes at a bad moment."""
 FRESH_S = 0.2
-"""One look at a node serves the reports of all witnesses."""
+"""One sample of a node serves the reports of all witnesses."""
 
 
 class Detection:
@@ -39,7 +39,7 @@ class Detection:
         self._crash = crash
         self._group = group
         self._dead: set[int] = set()
-        self._looks: dict[int, tuple[float, Activity]] = {}
+        self._samples: dict[int, tuple[float, Activity]] = {}
         self._rings: dict[int, int] = {}
         """The number of each node's ring."""
 
@@ -59,11 +59,11 @@ class Detection:
         self._suspects.forget(node)
         self._group.create_task(self._take_out(node))
 
-    def hear_silence(self, witness: Member, message: Message) -> None:
+    def on_heard(self, message: Heard, witness: Member) -> None:
         """Judge the members of its ring that `witness` does not hear."""
-        heard = frozenset(get_ints(message, "heard", 1, MAX_NODE))
+        heard = frozenset(message.heard)
         missed = (set(witness.ring) & self._members.keys()) - heard - {witness.number}
-        silent = {node: self._look(node) for node in missed}
+        silent = {node: self._sample(node) for node in missed}
         # corosync also waits for a node that died before it was in a ring.
         gone = set(self._dead)
         for decision in self._suspects.report(witness.number, heard, silent, time.monotonic()):
@@ -75,11 +75,11 @@ class Detection:
                 gone.add(decision.node)
         self._group.create_task(self._send_leave(witness, gone))
 
-    def _look(self, node: int) -> Activity:
-        if node not in self._looks or time.monotonic() - self._looks[node][0] > FRESH_S:
+    def _sample(self, node: int) -> Activity:
+        if node not in self._samples or time.monotonic() - self._samples[node][0] > FRESH_S:
             activity = read_activity(self._members[node].virtual.process.group)
-            self._looks[node] = time.monotonic(), activity
-        return self._looks[node][1]
+            self._samples[node] = time.monotonic(), activity
+        return self._samples[node][1]
 
     async def _take_out(self, node: int) -> None:
         receivers = list(self._members.values())

@@ -7,11 +7,11 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Coroutine
 
+from ssi.common import wire
 from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError
-from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import get_int, get_text
+from ssi.common.hostmessages import Fence, Fenced
 from ssi.host.cluster.member import Member
 from ssi.host.cluster.suspects import CUT_OFF
 
@@ -34,16 +34,16 @@ class Fencing:
         self._grace_s = GRACE_TOKENS * token_ms / 1000
 
     async def serve(self, member: Member, group: asyncio.TaskGroup) -> None:
-        """Answer the requests of `member`; pending fences go on in `group` if the member ends."""
+        """Answer the requests of `member`; fences run in `group`, and outlive the member."""
         async for message in member.virtual.fence.messages():
             try:
-                victim, request = get_int(message, "node", 1, MAX_NODE), get_text(message, "id")
+                request = wire.load(Fence, message)
             except ProtocolError as error:
                 logger.warning("refused from node%d's fence agent: %s", member.number, error)
                 continue
-            group.create_task(self._fence(member, victim, request))
+            group.create_task(self._fence(member, request.node, request.id))
 
-    async def _fence(self, requester: Member, victim: int, request: str) -> None:
+    async def _fence(self, requester: Member, victim: int, request_id: str) -> None:
         """Judge, kill, confirm. The answer goes out only when nothing of the victim is left."""
         verdict = self._arbiter.judge(requester.number, victim)
         if verdict is Verdict.WAIT:
@@ -54,7 +54,7 @@ class Fencing:
             return
         if verdict is not Verdict.DEAD:
             await self._crash([victim], f"the node did not answer node{requester.number} in time")
-        requester.virtual.fence.post({"id": request, "dead": True})
+        requester.virtual.fence.post(Fenced(request_id))
 
     async def _wait_for_other_side(self, requester: int, victim: int) -> Verdict:
         judge = self._arbiter.judge

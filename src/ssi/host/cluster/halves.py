@@ -10,7 +10,7 @@ from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import PRIVATE, copy_disk
 
 TAIL = 1 << 20
-"""Room behind the file system for md's superblock and bitmap."""
+"""Space behind the file system for md's superblock and bitmap."""
 
 
 def split_root(place: ClusterPlace) -> None:

@@ -25,7 +25,7 @@ class Health:
         self._failures: list[str] = []
         self._restarts_s: collections.deque[float] = collections.deque(maxlen=100)
 
-    def hear(self, failures: Sequence[str], now_s: float) -> None:
+    def note_heartbeat(self, failures: Sequence[str], now_s: float) -> None:
         """Note a report, which lists the daemon's failing services."""
         self._heard_s = now_s
         self._failures = [make_printable(failure[:200]) for failure in failures[:5]]

@@ -20,8 +20,8 @@ from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 SETTLE_MS = 300
 """Simultaneous messages of several nodes may take this long to reach their logs."""
 
-LOOK_MS = 1000
-"""inotify does not report the removal of a folder while its files are open."""
+POLL_MS = 1000
+"""inotify does not report the removal of a directory while its files are open."""
 
 
 def choose_logs(cluster: int | None) -> ClusterPlace:
@@ -65,15 +65,15 @@ class History:
 
     def __init__(self, place: ClusterPlace | None, nodes: Collection[int]) -> None:
         """Without `nodes`, read all logs; without a `place`, the logs on a machine's root."""
-        self._folder = place.logs if place else Path("/cluster")
+        self._directory = place.logs if place else Path("/cluster")
         self._pattern = "*.log" if place else "node*/var/log/cluster/*.log"
         self._nodes = nodes
         self._logs: dict[Path, _Log] = {}
 
     def _find(self) -> None:
         """Open logs that are new."""
-        for path in sorted(self._folder.glob(self._pattern)):
-            found = re.match("node([0-9]{1,3})[./]", str(path.relative_to(self._folder)))
+        for path in sorted(self._directory.glob(self._pattern)):
+            found = re.match("node([0-9]{1,3})[./]", str(path.relative_to(self._directory)))
             node = int(found[1]) if found else HOST
             if path in self._logs or (self._nodes and node not in self._nodes):
                 continue
@@ -110,7 +110,7 @@ class History:
 
         Raises BrokenPipeError when the descriptor `output` loses its reader.
         """
-        with contextlib.closing(Watch([self._folder])) as watch:
+        with contextlib.closing(Watch([self._directory])) as watch:
             yield from self._follow(watch, output)
 
     def _follow(self, watch: Watch, output: int) -> Iterator[list[LogLine]]:
@@ -120,12 +120,12 @@ class History:
         waiting: list[LogLine] = []
         while True:
             watch.clear()  # before reading, so that any later change wakes the poll
-            if not self._folder.is_dir():
+            if not self._directory.is_dir():
                 return
             waiting = sorted(waiting + self.read(), key=lambda line: line.time_us)
             settled_us = now_us() - SETTLE_MS * 1000
             yield [line for line in waiting if line.time_us <= settled_us]
             waiting = [line for line in waiting if line.time_us > settled_us]
-            events = dict(poll.poll(SETTLE_MS if waiting else LOOK_MS))
+            events = dict(poll.poll(SETTLE_MS if waiting else POLL_MS))
             if output in events:
                 raise BrokenPipeError

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import fcntl
 import os
 import shutil
 import signal
@@ -14,19 +13,19 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError
 from ssi.common.rotating import older
 from ssi.host.build.installer import Installation, install
-from ssi.host.cluster.client import Hear, ask
+from ssi.host.cluster.client import OnEvent, ask
 from ssi.host.cluster.halves import merge_halves, split_root
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.member import read_tail
+from ssi.host.cluster.requests import Start
 from ssi.host.cluster.rundir import make_runtime, remove_runtime
 from ssi.host.cluster.spec import FIRST_ID, LAST_ID, ClusterPlace, ClusterSpec
 from ssi.host.cluster.stopping import END_S, listens, wait_unlocked
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk, lock_disk
+from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk, lock_disk, try_lock
 from ssi.host.paths import TOP, failed_boot_dir
 
 GFS2_SUPERBLOCK = 64 * 1024
@@ -38,20 +37,12 @@ class StartRequest:
     """The options of `ssi start`."""
 
     nodes: tuple[int, ...]
-    kernel: Path
-    ramdisk: Path
+    spec: ClusterSpec
+    """The start fills in `root_source` and `software`."""
     root: Path
-    cluster: int = FIRST_ID
-    memory_mib: int = 160
-    swap_mib: int = 64
-    token_ms: int = 1000
     fresh: bool = False
-    publish: tuple[str, ...] = ()
-    guarded: bool = False
-    addresses: tuple[str, ...] = (CLUSTER_ADDRESS,)
-    disks: int = 1
     software: Path | None = None
-    """The tar with our own files in a root; None if `ramdisk` does not match that tar."""
+    """The tar with our own files in a root; None if the ramdisk does not match that tar."""
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -69,10 +60,12 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
 
 def check_images(request: StartRequest) -> None:
     """Raise SsiError unless kernel, ramdisk and root have the right formats."""
-    _check_file(request.kernel, "kernel", (b"\x7fELF",))
-    if not os.access(request.kernel, os.X_OK):
-        raise SsiError(f"kernel {request.kernel} may not be executed", hint="chmod +x the file")
-    _check_file(request.ramdisk, "ramdisk", (b"\x28\xb5\x2f\xfd", b"\x1f\x8b", b"070701"))
+    _check_file(request.spec.kernel, "kernel", (b"\x7fELF",))
+    if not os.access(request.spec.kernel, os.X_OK):
+        raise SsiError(
+            f"kernel {request.spec.kernel} may not be executed", hint="chmod +x the file"
+        )
+    _check_file(request.spec.ramdisk, "ramdisk", (b"\x28\xb5\x2f\xfd", b"\x1f\x8b", b"070701"))
     _check_file(request.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
 
 
@@ -96,15 +89,12 @@ def locked(place: ClusterPlace) -> Iterator[int]:
             hint="start another cluster with `ssi start --new`",
         ) from error
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        os.close(fd)
-        raise SsiError(
-            f"cluster {place.id} is running already, or starting or stopping",
-            hint=f"add nodes with `ssi add {place.id} NODE…`, "
-            "or start another cluster with `ssi start --new`",
-        ) from None
-    try:
+        if not try_lock(fd):
+            raise SsiError(
+                f"cluster {place.id} is running already, or starting or stopping",
+                hint=f"add nodes with `ssi add {place.id} NODE…`, "
+                "or start another cluster with `ssi start --new`",
+            )
         yield fd
     finally:
         os.close(fd)
@@ -153,18 +143,16 @@ def _renew_software(place: ClusterPlace, request: StartRequest, present: str) ->
         return None
     # The next start repeats an interrupted renewal, because the spec is written later.
     install(
-        Installation(request.kernel, request.ramdisk, place.root, software),
+        Installation(request.spec.kernel, request.spec.ramdisk, place.root, software),
         place.logs / "renewal.log", lambda _: None,
     )  # fmt: skip
     return "ssi's own programs in the root were of another version, and are renewed"
 
 
 def _write_spec(place: ClusterPlace, request: StartRequest, source: str, software: str) -> None:
-    spec = ClusterSpec(
-        id=place.id, kernel=request.kernel.resolve(), ramdisk=request.ramdisk.resolve(),
-        root_source=source, memory_mib=request.memory_mib, swap_mib=request.swap_mib,
-        token_ms=request.token_ms, publish=request.publish,
-        guarded=request.guarded, addresses=request.addresses, disks=request.disks,
+    spec = dataclasses.replace(
+        request.spec, kernel=request.spec.kernel.resolve(), ramdisk=request.spec.ramdisk.resolve(),
+        root_source=source,
         software=_describe(request.software) if request.software else software,
     )  # fmt: skip
     partial = place.spec.with_suffix(".partial")
@@ -209,19 +197,21 @@ def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Pop
         finally:
             os.close(write_end)
         try:
-            begun = ready.read(1)
+            started = ready.read(1)
         except BaseException:  # after Ctrl-C the supervisor would wait for a request
             process.terminate()
             raise
-        if not begun:
-            said = read_tail(place.supervisor_log)
-            raise SsiError(f"the supervisor did not start: {said}", hint=str(place.supervisor_log))
+        if not started:
+            last_lines = read_tail(place.supervisor_log)
+            raise SsiError(
+                f"the supervisor did not start: {last_lines}", hint=str(place.supervisor_log)
+            )
     return process
 
 
 @contextlib.contextmanager
-def _logs_kept(place: ClusterPlace) -> Iterator[None]:
-    """Keep the logs of the last boot that failed; its cluster may be gone with its folder."""
+def _saving_logs(place: ClusterPlace) -> Iterator[None]:
+    """Save the logs of the last boot that failed; its cluster may be gone with its directory."""
     try:
         yield
     except SsiError as error:
@@ -243,34 +233,34 @@ def _uninterrupted() -> Iterator[None]:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def _make_folder(place: ClusterPlace) -> None:
+def _make_directory(place: ClusterPlace) -> None:
     try:
         place.logs.mkdir(parents=True, exist_ok=True, mode=0o700)
     except OSError as error:
         raise SsiError(
             f"{place.logs} cannot be made: {error.strerror}",
-            hint="point XDG_STATE_HOME to a folder of yours",
+            hint="point XDG_STATE_HOME to a directory of yours",
         ) from error
 
 
 def start_cluster(
-    request: StartRequest, hear: Hear, *, explicit_root: bool
+    request: StartRequest, on_event: OnEvent, *, explicit_root: bool
 ) -> tuple[ClusterPlace, list[str]]:
     """Start a cluster; return when all its nodes are up, with notes on missing features.
 
     A failure leaves nothing new behind.
     """
     check_images(request)
-    place = ClusterPlace(request.cluster)
+    place = ClusterPlace(request.spec.id)
     with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
         with _uninterrupted():
-            _make_folder(place)
+            _make_directory(place)
             lock = held.enter_context(locked(place))
             if not place.spec.exists():
                 undo.callback(shutil.rmtree, place.state, ignore_errors=True)
         if listens(place):
             raise SsiError(
-                f"cluster {place.id} is running, although its folder {place.state} was removed",
+                f"cluster {place.id} is running, although its directory {place.state} was removed",
                 hint=f"ssi stop {place.id}",
             )
         # The kernels of leftover nodes would write to the same root.
@@ -280,20 +270,20 @@ def start_cluster(
         root = held.enter_context(_claimed_root(place))
         renewed = _renew_software(place, request, software)
         _write_spec(place, request, source, software)
-        if request.disks > 1:
+        if request.spec.disks > 1:
             split_root(place)
         with explain_full_disk(place.key):
             make_key(place)
         undo.callback(remove_runtime, place)
         make_runtime(place)
         # This callback runs after this process has released the lock. The supervisor then still
-        # holds the lock, ends when this client disconnects, and needs its folders until then.
+        # holds the lock, ends when this client disconnects, and needs its directories until then.
         undo.callback(wait_unlocked, place, END_S)
         supervisor = _run_supervisor(place, lock, root)
         # The supervisor may not have received the request yet.
         undo.callback(supervisor.terminate)
-        with _logs_kept(place):
-            answer = ask(place, {"do": "start", "nodes": list(request.nodes)}, hear)
+        with _saving_logs(place):
+            answer = ask(place, Start(list(request.nodes)), on_event)
         undo.pop_all()
     notes = [str(note) for note in answer["notes"]]
     if renewed:

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from ssi.common.errors import SsiError
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.launch import locked
+from ssi.host.cluster.requests import Status
 from ssi.host.cluster.rundir import remove_runtime
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 from ssi.host.cluster.stopping import holds_lock, is_alive, wait_unlocked
@@ -47,7 +48,7 @@ def remove_leftovers(*, force: bool = False) -> Iterator[Removed]:
     if force:
         for place in list_running():
             yield from _end_hung(place)
-    # Nodes may be left without a run-time folder.
+    # Nodes may be left without a run-time directory.
     for place in sorted({*list_running(), *list_kept()}, key=lambda place: place.id):
         if not is_alive(place):
             with _claimed(place):
@@ -74,7 +75,7 @@ def forget_kept(cluster: int | None) -> Iterator[Removed]:
 
 @contextlib.contextmanager
 def _claimed(place: ClusterPlace) -> Iterator[None]:
-    """Hold the cluster's lock, if the state folder exists, to keep `ssi start` out."""
+    """Hold the cluster's lock, if the state directory exists, to keep `ssi start` out."""
     with locked(place) if place.state.is_dir() else contextlib.nullcontext():
         yield
 
@@ -82,10 +83,10 @@ def _claimed(place: ClusterPlace) -> Iterator[None]:
 def _remove_runtime(place: ClusterPlace) -> Iterator[Removed]:
     for group in end_strays(place):
         yield Removed(place.id, f"process group {group} of a node")
-    folder = place.runtime
-    if folder.exists():
+    directory = place.runtime
+    if directory.exists():
         remove_runtime(place)
-        yield Removed(place.id, f"run-time folder {folder}")
+        yield Removed(place.id, f"run-time directory {directory}")
 
 
 def _remove_unfinished(place: ClusterPlace) -> Iterator[Removed]:
@@ -94,7 +95,7 @@ def _remove_unfinished(place: ClusterPlace) -> Iterator[Removed]:
         yield Removed(place.id, f"unfinished file {partial}")
     if place.state.is_dir() and not place.root.exists():
         shutil.rmtree(place.state)
-        yield Removed(place.id, f"folder {place.state} of a start that did not get far")
+        yield Removed(place.id, f"directory {place.state} of a start that did not get far")
 
 
 # -- supervisors that hang ---------------------------------------------------------------------
@@ -117,7 +118,7 @@ def _answers(place: ClusterPlace) -> bool:
     deadline = time.monotonic() + ANSWERS_WITHIN_S
     while holds_lock(place):
         try:
-            ask(place, {"do": "status"}, within_s=max(0.1, deadline - time.monotonic()))
+            ask(place, Status(), timeout_s=max(0.1, deadline - time.monotonic()))
         except SsiError:
             if time.monotonic() > deadline:
                 return False
@@ -130,6 +131,6 @@ def _answers(place: ClusterPlace) -> bool:
 def _find_guards(place: ClusterPlace) -> Iterable[int]:
     """Yield the guard and the supervisor of the cluster: they hold its lock."""
     for pid in list_processes():
-        words = read_argument_text(pid).split()
-        if GUARD in words and str(place.id) in words and has_open(pid, place.lock):
+        argv = read_argument_text(pid).split()
+        if GUARD in argv and str(place.id) in argv and has_open(pid, place.lock):
             yield pid

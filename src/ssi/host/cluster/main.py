@@ -7,11 +7,13 @@ import asyncio
 import logging
 import signal
 import time
+from functools import partial
 
+from ssi.common.hostmessages import Log
 from ssi.common.logline import HOST, LineFormatter
 from ssi.host.cluster.control import Control
-from ssi.host.cluster.nodelogs import NodeLogs
-from ssi.host.cluster.room import watch_room
+from ssi.host.cluster.diskspace import watch_disk_space
+from ssi.host.cluster.nodelogs import append_log
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.net.switch import Switch
@@ -24,13 +26,13 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> None:
     spec = ClusterSpec.from_json(place.spec.read_text())
     async with Switch.running() as switch, asyncio.TaskGroup() as group:
         supervisor = Supervisor(spec, switch, group, root)
-        supervisor.on_message["log"] = NodeLogs(place).hear
+        supervisor.dispatcher.on(Log, partial(append_log, place))
         control = Control(supervisor, time.time())
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, control.finished.set)
         watching = [
             group.create_task(supervisor.watch_switch()),
-            group.create_task(supervisor.processors.watch()),
-            group.create_task(watch_room(place.state, control.tell)),
+            group.create_task(supervisor.cpus.watch()),
+            group.create_task(watch_disk_space(place.state, control.notify)),
         ]
         await control.serve(ready)
         await supervisor.crash(list(supervisor.members))

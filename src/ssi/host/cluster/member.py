@@ -9,12 +9,9 @@ import time
 from pathlib import Path
 from typing import Any
 
+from ssi.common.hostmessages import PhaseName
 from ssi.host.cluster.health import Health
 from ssi.host.uml.node import VirtualNode
-
-PHASES = ("booting", "init", "ring", "locks", "mounted", "ready", "stopping", "leaving",
-          "left")  # fmt: skip
-"""The phases that a node reports, in order; ready: member, root mounted, userland entered."""
 
 TAIL = 6
 
@@ -32,7 +29,7 @@ class Member:
     """A node's state."""
 
     virtual: VirtualNode
-    phase: str = "booting"
+    phase: PhaseName = "booting"
     boot: str = ""
     """The ID of this boot, as the node reports it."""
     trouble: str = ""

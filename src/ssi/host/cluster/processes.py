@@ -11,10 +11,11 @@ from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.users import parse_users
 from ssi.host.cluster.client import ask
+from ssi.host.cluster.requests import Status
 from ssi.host.cluster.running import collect_output
 from ssi.host.cluster.spec import ClusterPlace
 
-WITHIN_S = 20.0
+TIMEOUT_S = 20.0
 TABLE = ["/usr/lib/ssi/command", "api-processes"]
 USERS = ["getent", "passwd"]
 MAX_NUMBER = 2**63
@@ -49,7 +50,7 @@ def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Pr
 
 def list_ready(place: ClusterPlace) -> list[int]:
     """Return the nodes of a cluster that are up; raises SsiError if none is."""
-    answer = ask(place, {"do": "status"})
+    answer = ask(place, Status())
     ready = [
         wire.get_int(node, "node", 1, 127)
         for node in wire.get_objects(answer, "nodes")
@@ -85,7 +86,7 @@ async def _collect(
 ) -> tuple[list[bytes | Exception], list[bytes | Exception]]:
     async def try_(node: int, argv: list[str]) -> bytes | Exception:
         try:
-            async with asyncio.timeout(WITHIN_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 return await collect_output(place, node, argv)
         except (SsiError, TimeoutError) as error:
             return error

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The host's side of the cluster's addresses: ways out, and the ports that lead there."""
+"""The host's side of the cluster's addresses: uplinks and published ports."""
 
 from __future__ import annotations
 
@@ -14,68 +14,64 @@ from ssi.common.errors import SsiError
 from ssi.common.nodes import MAX_NODE
 from ssi.host.net.published import TCP, Published
 from ssi.host.net.switch import Switch
-from ssi.host.net.uplink import Way, uplinked, way_of_cluster
+from ssi.host.net.uplink import Uplink, uplink_of_cluster, uplinked
 
 logger = logging.getLogger(__name__)
 
 AGAIN_S = 1.0
-"""After this time a way out whose passt has ended gets another."""
+"""After this time an uplink whose passt has ended gets another."""
 
 LIST = "`ssi ls -v` lists the published ports"
 
 
 class Publishing:
-    """Runs a passt for each of the cluster's addresses, and for each port that leads there.
+    """Runs a passt for each of the cluster's addresses, and for each published port.
 
     passt takes its ports at its start only, and its connections end with it.
     """
 
-    def __init__(self, switch: Switch, begun: Sequence[str], group: asyncio.TaskGroup) -> None:
-        """`begun` are the cluster's initial addresses, the targets of published ports."""
+    def __init__(self, switch: Switch, initial: Sequence[str], group: asyncio.TaskGroup) -> None:
+        """`initial` are the cluster's initial addresses, the targets of published ports."""
         self._switch = switch
-        self._begun = begun
+        self._initial = initial
         self._group = group
         self._changing = asyncio.Lock()
-        # All by the number of the way out.
+        # All by the number of the uplink.
         self._published: dict[int, Published] = {}
         self._addresses: dict[int, str] = {}
-        self._keepers: dict[int, asyncio.Task[None]] = {}
+        self._tasks: dict[int, asyncio.Task[None]] = {}
 
     @property
     def ports(self) -> list[Published]:
-        """The ports that lead to the cluster's addresses."""
+        """The ports that are forwarded to the cluster's addresses."""
         return list(self._published.values())
 
     async def open(self, ports: Sequence[Published]) -> None:
-        """Have the cluster's addresses reach the outside, and `ports` lead to them."""
+        """Give the cluster's addresses uplinks, and publish `ports`."""
         await self.serve([])
         await self.add(ports)
 
-    async def direct(self, node: int) -> None:
-        """Have `node` receive for the cluster's addresses."""
-        await self._switch.direct(node)
-
     async def serve(self, others: Collection[str]) -> None:
-        """Give the addresses `others` ways out, besides the initial addresses."""
-        wanted = [*self._begun, *others]
+        """Give the addresses `others` uplinks, besides the initial addresses."""
+        wanted = [*self._initial, *others]
         async with self._changing:
             for number, address in [*self._addresses.items()]:
                 if address not in wanted:
                     await self._end(number)
-                    await self._switch.lead_out(None, number)
+                    await self._switch.route_address(None, number)
                     del self._addresses[number]
             for address in wanted:
                 if address not in self._addresses.values():
-                    await self._lead_out(address)
+                    await self._add_uplink(address)
 
     async def add(self, ports: Sequence[Published]) -> None:
-        """Have `ports` lead to the cluster's address; on failure none of them does."""
+        """Forward `ports` to the cluster's address; on failure, forward none of them."""
         async with self._changing:
             added: list[int] = []
             try:
                 for port in ports:
                     added.append(self._reserve(port))
-                    await self._lead(port, added[-1])
+                    await self._route(port, added[-1])
                     await self._run(added[-1], self._addresses[self._find_target(port)], [port])
             except BaseException:
                 for number in added:
@@ -83,7 +79,7 @@ class Publishing:
                 raise
 
     async def remove(self, ports: Sequence[Published]) -> None:
-        """Have the ends of `ports` on the host lead nowhere; their connections end."""
+        """Stop forwarding `ports`; their connections end."""
         async with self._changing:
             numbers = {str(port): number for number, port in self._published.items()}
             for port in ports:
@@ -95,12 +91,12 @@ class Publishing:
     async def close(self) -> None:
         """End all passt processes, for good."""
         await self._changing.acquire()
-        for keeper in self._keepers.values():
-            keeper.cancel()
-        await asyncio.gather(*self._keepers.values(), return_exceptions=True)
+        for task in self._tasks.values():
+            task.cancel()
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     def _reserve(self, port: Published) -> int:
-        """Return the number of a way out that `port` has from now on."""
+        """Return the number of an uplink that `port` has from now on."""
         target = self._find_target(port)
         for other in self.ports:
             # The switch routes an answer by its source port.
@@ -116,28 +112,28 @@ class Publishing:
         return number
 
     def _find_free(self) -> int:
-        """Return the number of an unused way out."""
+        """Return the number of an unused uplink."""
         free = set(range(MAX_NODE + 1)) - self._published.keys() - self._addresses.keys()
         if not free:
             raise SsiError("no more ports can be published", hint=LIST)
         return min(free)
 
-    async def _lead_out(self, address: str) -> None:
-        """Give an address a way out."""
+    async def _add_uplink(self, address: str) -> None:
+        """Give an address an uplink."""
         try:
             number = self._find_free()
         except SsiError as error:
             logger.warning("%s does not reach the outside: %s", address, error)
             return
         self._addresses[number] = address
-        await self._switch.lead_out(address, number)
+        await self._switch.route_address(address, number)
         # Do not wait for passt: a cluster starts without passt, too.
-        self._run(number, address, []).add_done_callback(functools.partial(_tell_failure, address))
+        self._run(number, address, []).add_done_callback(functools.partial(_log_failure, address))
 
     def _find_target(self, port: Published) -> int:
-        """Return the way out of the address to which `port` leads: the first of its kind."""
+        """Return the uplink of the target address of `port`: the first of its kind."""
         for number, address in self._addresses.items():
-            if address in self._begun and is_ipv6(address) == is_ipv6(port.address):
+            if address in self._initial and is_ipv6(address) == is_ipv6(port.address):
                 return number
         kind = "IPv6" if is_ipv6(port.address) else "IPv4"
         raise SsiError(
@@ -145,38 +141,38 @@ class Publishing:
             hint="`ssi start --address` gives the cluster an address",
         )
 
-    async def _lead(self, port: Published, way: int) -> None:
-        """Route answers from `port` through `way`; 0 means the way out of their address."""
+    async def _route(self, port: Published, uplink: int) -> None:
+        """Route answers from `port` through `uplink`; 0 means the uplink of their address."""
         protocol = socket.IPPROTO_TCP if port.protocol == TCP else socket.IPPROTO_UDP
-        await self._switch.publish(protocol, port.inner_port, way, self._find_target(port))
+        await self._switch.publish(protocol, port.inner_port, uplink, self._find_target(port))
 
     def _run(self, number: int, address: str, ports: Sequence[Published]) -> asyncio.Future[None]:
-        """Start a way out; the returned future reports success or the error."""
+        """Start an uplink; the returned future reports success or the error."""
         ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._keepers[number] = self._group.create_task(
-            self._keep(way_of_cluster(address, number), ports, ready)
+        self._tasks[number] = self._group.create_task(
+            self._run_passt(uplink_of_cluster(address, number), ports, ready)
         )
         return ready
 
     async def _end(self, number: int) -> None:
-        """End the way out `number`."""
-        if keeper := self._keepers.pop(number, None):
-            keeper.cancel()
-            await asyncio.wait({keeper})
+        """End the uplink `number`."""
+        if task := self._tasks.pop(number, None):
+            task.cancel()
+            await asyncio.wait({task})
 
     async def _close(self, number: int) -> None:
         await self._end(number)
-        await self._lead(self._published[number], 0)
+        await self._route(self._published[number], 0)
         del self._published[number]
 
-    async def _keep(
-        self, way: Way, ports: Sequence[Published], ready: asyncio.Future[None]
+    async def _run_passt(
+        self, uplink: Uplink, ports: Sequence[Published], ready: asyncio.Future[None]
     ) -> None:
         """Run passt and restart it when it ends; `ready` gets the result of the first start."""
-        name = f"port {ports[0]}" if ports else f"the way out of {way.address}"
+        name = f"port {ports[0]}" if ports else f"the way out of {uplink.address}"
         while True:
             try:
-                async with uplinked(self._switch, way, ports) as passt:
+                async with uplinked(self._switch, uplink, ports) as passt:
                     if not ready.done():
                         ready.set_result(None)
                     await passt.wait()
@@ -190,6 +186,6 @@ class Publishing:
             await asyncio.sleep(AGAIN_S)
 
 
-def _tell_failure(address: str, ready: asyncio.Future[None]) -> None:
+def _log_failure(address: str, ready: asyncio.Future[None]) -> None:
     if not ready.cancelled() and (error := ready.exception()):
         logger.warning("%s does not reach the outside: %s", address, error)

@@ -43,7 +43,7 @@ class Manner:
     """Whether the command gets this process's standard input; else no input."""
     terminal: bool = False
     """Whether the command gets a terminal, which the client's terminal shows."""
-    within_s: float | None = None
+    timeout_s: float | None = None
     streams: tuple[int, int, int] = (0, 1, 2)
     """The descriptors that serve as the command's standard streams."""
 
@@ -60,7 +60,7 @@ def _start(place: ClusterPlace, node: int) -> socket.socket:
 
 
 def make_request(node: int) -> Message:
-    """Return the request for a command on `node`."""
+    """Return an Exec request. To import that type would slow down each `ssi exec`."""
     return {"do": "exec", "node": node, "person": sys.stderr.isatty()}
 
 
@@ -74,14 +74,14 @@ class Answers:
 
     def __init__(self) -> None:
         self._parser = packets.Parser()
-        self._begun = False
+        self._received = False
 
     def feed(self, data: bytes) -> list[Packet]:
         if not data:
             raise NodeLost("the supervisor ended during the request", hint="see `ssi ls`")
-        if not self._begun and data.startswith(b"{"):
+        if not self._received and data.startswith(b"{"):
             wire.raise_error(wire.decode(data))
-        self._begun = True
+        self._received = True
         return self._parser.feed(data)
 
 
@@ -128,7 +128,7 @@ class _Input:
             data = os.read(self._fd, packets.CHUNK)
         except BlockingIOError:
             return None
-        except OSError:  # there is no standard input, or it is a folder
+        except OSError:  # there is no standard input, or it is a directory
             data = b""
         self._free -= len(data)
         self._open = bool(data)
@@ -180,7 +180,7 @@ class _Session:
         signal.signal(number, signal.SIG_DFL)
         self._send(packets.encode_numbers(Kind.SIGNAL, number))
 
-    def _tell_size(self, *_: object) -> None:
+    def _send_size(self, *_: object) -> None:
         size = os.get_terminal_size(0)
         self._send(packets.encode_numbers(Kind.SIZE, size.lines, size.columns))
 
@@ -188,7 +188,7 @@ class _Session:
     def _signals(self) -> Iterator[None]:
         before = {number: signal.signal(number, self._pass_signal) for number in _PASSED_ON}
         if self._manner.terminal:
-            before[signal.SIGWINCH] = signal.signal(signal.SIGWINCH, self._tell_size)
+            before[signal.SIGWINCH] = signal.signal(signal.SIGWINCH, self._send_size)
         try:
             yield
         finally:
@@ -208,8 +208,8 @@ class _Session:
             if not self._manner.input:
                 self._send(Packet(Kind.STDIN, 0, b"").encode())
             until = None
-            if self._manner.within_s is not None:
-                until = time.monotonic() + self._manner.within_s
+            if self._manner.timeout_s is not None:
+                until = time.monotonic() + self._manner.timeout_s
             while self.ended is None:
                 self._step(until)
         self._input.give_back(wire.get_int(self.ended, "taken", 0, 2**63))
@@ -229,7 +229,7 @@ class _Session:
         ready = {fd for fd, _ in waited.poll(None if wait_s is None else wait_s * 1000 + 1)}
         if self._connection.fileno() in ready:
             for packet in self._answers.feed(self._connection.recv(RECEIVE_BYTES)):
-                self._hear(packet)
+                self._on_packet(packet)
         if self._manner.streams[0] in ready and self.ended is None:
             self._feed()
 
@@ -240,7 +240,7 @@ class _Session:
             if self._manner.terminal and self._typed == LEAVE:
                 raise SsiError("left; the command was hung up")
 
-    def _hear(self, packet: Packet) -> None:
+    def _on_packet(self, packet: Packet) -> None:
         if packet.kind in _OUTPUTS:
             # The write blocks while our output is not read: the command gets no credit, and waits.
             fd = self._manner.streams[1 if packet.kind is Kind.STDOUT else 2]
@@ -278,7 +278,7 @@ def run_command(place: ClusterPlace, node: int, argv: list[str], manner: Manner)
             ended = _Session(connection, manner).run(argv)
     except TimeoutError as error:
         raise TimedOut(
-            f"node{node}: the command ran for more than {manner.within_s:g} s"
+            f"node{node}: the command ran for more than {manner.timeout_s:g} s"
         ) from error
     return _read_status(node, ended)
 

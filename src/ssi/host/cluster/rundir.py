@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The run-time folder of a cluster: its sockets, and the list of its process groups."""
+"""The run-time directory of a cluster: its sockets, and the list of its process groups."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ssi.host.paths import make_own
 
 
 def make_runtime(place: ClusterPlace) -> None:
-    """Make the folder anew. The caller has the cluster's lock, and has ended its processes."""
+    """Make the directory anew. The caller has the cluster's lock, and has ended its processes."""
     remove_runtime(place)
     make_own(place.runtime.parent, "XDG_RUNTIME_DIR")
     (place.runtime / "uml").mkdir(parents=True, mode=0o700)
@@ -18,6 +18,6 @@ def make_runtime(place: ClusterPlace) -> None:
 
 
 def remove_runtime(place: ClusterPlace) -> None:
-    """Remove the run-time folder, if any, and its link in the state folder."""
+    """Remove the run-time directory, if any, and its link in the state directory."""
     shutil.rmtree(place.runtime, ignore_errors=True)
     place.runtime_link.unlink(missing_ok=True)

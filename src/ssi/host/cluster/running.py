@@ -66,8 +66,8 @@ class Running:
     def _check(self, ended: Message, errors: bytes) -> None:
         wire.raise_error(ended)
         if (status := ended.get("status")) != 0:
-            said = errors.decode(errors="replace").strip() or ended.get("why")
-            raise SsiError(str(said or f"{self._name} ended with status {status}"))
+            reason = errors.decode(errors="replace").strip() or ended.get("why")
+            raise SsiError(str(reason or f"{self._name} ended with status {status}"))
 
 
 @contextlib.asynccontextmanager

@@ -14,10 +14,12 @@ from typing import Any
 
 from ssi.common import packets, wire
 from ssi.common.errors import NodeLost, ProtocolError
+from ssi.common.hostmessages import ConsoleSize, StreamMark
 from ssi.common.line import Line
 from ssi.common.packets import Kind, Packet
 from ssi.common.wire import Message
 from ssi.host.cluster.member import Member
+from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen, Exec
 from ssi.host.cluster.streamline import StreamLine
 from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.uml.console import BEHIND
@@ -42,19 +44,19 @@ class Commands:
         self._numbers = itertools.count(1)
         self._running: dict[int, _Running] = {}
         self._lines: dict[int, StreamLine] = {}
-        supervisor.on_message["streams"] = self._hear_streams
+        supervisor.dispatcher.on(StreamMark, self._on_mark)
         supervisor.on_loss.append(self._lose)
 
     def _line_of(self, member: Member) -> StreamLine:
         line = self._lines.get(member.number)
         if line is None or line.member is not member:
-            line = self._lines[member.number] = StreamLine(member, self._hear, self._lose)
+            line = self._lines[member.number] = StreamLine(member, self._on_packet, self._lose)
         return line
 
-    def _hear_streams(self, member: Member, message: Message) -> None:
-        self._line_of(member).begin(wire.get_text(message, "mark").encode())
+    def _on_mark(self, message: StreamMark, member: Member) -> None:
+        self._line_of(member).begin(message.mark.encode())
 
-    def _hear(self, member: Member, packet: Packet) -> None:
+    def _on_packet(self, member: Member, packet: Packet) -> None:
         running = self._running.get(packet.number)
         if running is None or running.node != member.number or running.ended.done():
             return  # the command's client has gone
@@ -72,13 +74,13 @@ class Commands:
                 running.client.write(lost)
                 running.ended.set_result(None)
 
-    def tell(self, client: Line, text: str) -> None:
+    def notify(self, client: Line, text: str) -> None:
         """Send a notice about the cluster to the client of a command."""
         client.write(packets.encode_object(Kind.NOTICE, {"text": text}))
 
-    async def run(self, client: Line, request: Message) -> None:
+    async def run(self, request: Exec, client: Line) -> None:
         """Run a client's command to its end. Behind the request both sides send packets."""
-        node = wire.get_int(request, "node", 1, 127)
+        node = request.node
         try:
             line = self._line_of(self._supervisor.find(node))
         except NodeLost as error:
@@ -87,16 +89,16 @@ class Commands:
         number = next(self._numbers) % 2**32
         ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._running[number] = _Running(node, client, ended)
-        hearing = asyncio.create_task(_pass_on(client, line, number))
-        waited: set[asyncio.Future[Any]] = {ended, hearing}
+        forwarding = asyncio.create_task(_pass_on(client, line, number))
+        waited: set[asyncio.Future[Any]] = {ended, forwarding}
         try:
             await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
             if not ended.done():
                 # The client is gone: the command gets SIGHUP, as after a terminal's hangup.
                 line.send(packets.encode_numbers(Kind.SIGNAL, SIGHUP, number=number))
-                hearing.result()
+                forwarding.result()
         finally:
-            hearing.cancel()
+            forwarding.cancel()
             del self._running[number]
 
 
@@ -111,9 +113,9 @@ async def _pass_on(client: Line, line: StreamLine, number: int) -> None:
         raise ProtocolError("the request names no command")
 
 
-async def run_console(supervisor: Supervisor, client: Line, request: Message) -> dict[str, Any]:
+async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> dict[str, Any]:
     """Connect `client` with a node's console until the client leaves or the node dies."""
-    node = wire.get_int(request, "node", 1, 127)
+    node = request.node
     member = supervisor.find(node)
     console = member.virtual.console
     behind = 0
@@ -122,24 +124,22 @@ async def run_console(supervisor: Supervisor, client: Line, request: Message) ->
         nonlocal behind
         behind += len(data)
         if behind <= BEHIND:
-            client.post({"is": "console", "data": wire.put_bytes(data)})
+            client.post(ConsoleOutput(data))
 
     def handle(message: Message) -> None:
         nonlocal behind
-        kind = message.get("is")
-        if kind == "type":
-            console.type(wire.get_bytes(message, "data"))
-        elif kind == "size":
-            rows, columns = (wire.get_int(message, key, 1, 10_000) for key in ("rows", "columns"))
-            member.virtual.line.post({"is": "size", "rows": rows, "columns": columns})
-        elif kind == "seen":
-            behind = max(0, behind - wire.get_int(message, "bytes", 1, 2**31))
+        if typed := ConsoleInput.match(message):
+            console.type(typed.data)
+        elif size := ConsoleSize.match(message):
+            member.virtual.line.post(size)
+        elif seen := ConsoleSeen.match(message):
+            behind = max(0, behind - seen.bytes)
 
     async def listen() -> None:
         async for message in client.messages():
             handle(message)
 
-    if wire.get_flag(request, "past") and (past := console.past):
+    if request.past and (past := console.past):
         show(past)
     console.attach(show)
     listening = asyncio.create_task(listen())

@@ -21,7 +21,7 @@ LAST_ID = 19999
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class ClusterSpec:
-    """A cluster's start options, kept as long as its state folder exists."""
+    """A cluster's start options, kept as long as its state directory exists."""
 
     id: int
     kernel: Path
@@ -62,18 +62,18 @@ class ClusterSpec:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class ClusterPlace:
-    """The folders of one cluster."""
+    """The directories of one cluster."""
 
     id: int
 
     @property
     def state(self) -> Path:
-        """The folder that is kept between stop and start."""
+        """The directory that is kept between stop and start."""
         return state_dir() / str(self.id)
 
     @property
     def runtime(self) -> Path:
-        """The folder that ends with the cluster; found from `state` if XDG_RUNTIME_DIR changes."""
+        """The directory that ends with the cluster; `state` names it if XDG_RUNTIME_DIR changes."""
         try:
             return self.runtime_link.readlink()
         except OSError:
@@ -85,7 +85,7 @@ class ClusterPlace:
 
     @property
     def runtime_link(self) -> Path:
-        """Leads from the state folder to the run-time folder of the last start."""
+        """Leads from the state directory to the run-time directory of the last start."""
         return self.state / "run"
 
     @property
@@ -154,23 +154,24 @@ def parse_cluster(text: str) -> int:
 
 
 def _name_state() -> str:
-    """Return a name for our state folder.
+    """Return a name for our state directory.
 
-    A user may have several state folders (`sudo` with and without -H), but one run-time folder.
+    A user may have several state directories (`sudo` with and without -H), but one run-time
+    directory.
     """
     return f"{zlib.crc32(os.fsencode(state_dir().resolve())):08x}"
 
 
-def _list_places(folder: Path, pattern: str) -> list[ClusterPlace]:
-    if not folder.is_dir():
+def _list_places(directory: Path, pattern: str) -> list[ClusterPlace]:
+    if not directory.is_dir():
         return []
-    found = (re.fullmatch(pattern, entry.name) for entry in folder.iterdir() if entry.is_dir())
+    found = (re.fullmatch(pattern, entry.name) for entry in directory.iterdir() if entry.is_dir())
     return sorted((ClusterPlace(int(name[1])) for name in found if name), key=lambda p: p.id)
 
 
 def list_running() -> list[ClusterPlace]:
-    """Return the clusters whose runtime folder exists: running, or left by a crash."""
-    # The state folder of a running cluster may have been deleted.
+    """Return the clusters whose runtime directory exists: running, or left by a crash."""
+    # The state directory of a running cluster may have been deleted.
     places = {*list_kept(), *_list_places(runtime_dir(), f"([0-9]{{5}})-{_name_state()}")}
     return sorted((place for place in places if place.runtime.is_dir()), key=lambda p: p.id)
 

@@ -41,10 +41,10 @@ def find_strays(place: ClusterPlace) -> set[int]:
 
 def _read_groups(place: ClusterPlace) -> set[int]:
     try:
-        words = place.groups.read_text().split()
+        numbers = place.groups.read_text().split()
     except OSError:
         return set()
-    return {int(word) for word in words if word.isdigit() and int(word) > 1}
+    return {int(number) for number in numbers if number.isdigit() and int(number) > 1}
 
 
 def _find_kernels(root: Path) -> set[int]:
@@ -58,7 +58,7 @@ def _find_kernels(root: Path) -> set[int]:
 
 
 def _is_of(group: int, place: ClusterPlace) -> bool:
-    """Tell whether process group `group` belongs to a node of the cluster.
+    """Return whether process group `group` belongs to a node of the cluster.
 
     The number alone proves nothing: after a reboot of the host any process may have that number.
     """
@@ -68,7 +68,7 @@ def _is_of(group: int, place: ClusterPlace) -> bool:
     if any(f"uml_dir={place.runtime}/" in read_argument_text(pid) for pid in members):
         return True
     # The kernel's own processes may be dead while its stub processes remain.
-    return group not in members and all(_read_name(pid) == STUB for pid in members)
+    return group not in members and all(_read(pid, "comm").strip() == STUB for pid in members)
 
 
 def _is_ours(pid: int, session: int) -> bool:
@@ -99,22 +99,18 @@ def list_processes() -> list[int]:
 
 def read_argument_text(pid: int) -> str:
     """Return a process's command line, separated by blanks; empty if the process has ended."""
-    try:
-        text = Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
-    except OSError:
-        return ""
-    return text.replace("\0", " ")
+    return _read(pid, "cmdline").replace("\0", " ")
 
 
-def _read_name(pid: int) -> str:
+def _read(pid: int, name: str) -> str:
     try:
-        return Path(f"/proc/{pid}/comm").read_text().strip()
+        return Path(f"/proc/{pid}/{name}").read_text(errors="replace")
     except OSError:
         return ""
 
 
 def has_open(pid: int, path: Path) -> bool:
-    """Tell whether a process has the file at `path` open, as far as we may know."""
+    """Return whether a process has the file at `path` open, as far as we may know."""
     try:
         return any(fd.samefile(path) for fd in Path(f"/proc/{pid}/fd").iterdir())
     except OSError:

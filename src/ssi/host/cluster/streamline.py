@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable
 
 from ssi.common.errors import ProtocolError
+from ssi.common.hostmessages import ResetStreams
 from ssi.common.packets import MARK_BYTES, Packet, Parser
 from ssi.host.cluster.member import Member
 
@@ -19,15 +20,18 @@ class StreamLine:
     """Sends packets to a node, and delivers the node's packets."""
 
     def __init__(
-        self, member: Member, hear: Callable[[Member, Packet], None], lose: Callable[[int], None]
+        self,
+        member: Member,
+        on_packet: Callable[[Member, Packet], None],
+        lose: Callable[[int], None],
     ) -> None:
         """`lose` is called with the node's number after invalid data, and pauses the line."""
         self.member = member
         self._line = member.virtual.streams
-        self._hear = hear
+        self._on_packet = on_packet
         self._lose = lose
         self._parser = Parser()
-        self._begun = False
+        self._synchronized = False
         self._waiting: list[bytes] = []
         """Packets that are pending until the node listens."""
         self._listening: asyncio.Task[None] | None = None
@@ -40,11 +44,11 @@ class StreamLine:
             self._listening = asyncio.create_task(self._listen())
         self._line.write(b"".join(self._waiting))
         self._waiting.clear()
-        self._begun = True
+        self._synchronized = True
 
     def send(self, data: bytes) -> None:
         """Send whole packets."""
-        if self._begun:
+        if self._synchronized:
             self._line.write(data)
         else:
             self._waiting.append(data)
@@ -55,16 +59,16 @@ class StreamLine:
                 packets = self._parser.feed(data)
             except ProtocolError as error:
                 logger.warning("refused from node%d: %s", self.member.number, error)
-                self._begin_again()
+                self._reset()
                 continue
             for packet in packets:
-                self._hear(self.member, packet)
+                self._on_packet(self.member, packet)
 
     def pause(self) -> None:
         """Queue outgoing packets until the node sends a new mark."""
-        self._begun = False
+        self._synchronized = False
         self._parser.skip_to(os.urandom(MARK_BYTES))
 
-    def _begin_again(self) -> None:
+    def _reset(self) -> None:
         self._lose(self.member.number)
-        self.member.virtual.line.post({"is": "streams-again"})
+        self.member.virtual.line.post(ResetStreams())

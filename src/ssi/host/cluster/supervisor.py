@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The supervisor of a cluster runs the nodes, confirms deaths and says which nodes may mount."""
+"""The supervisor of a cluster runs the nodes, confirms deaths and decides which nodes may mount."""
 
 from __future__ import annotations
 
@@ -17,23 +17,43 @@ from ssi.common.arbiter import Arbiter
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
 from ssi.common.half import STORAGE_NODES
-from ssi.common.nodes import MAX_NODE, fold_nodes
-from ssi.common.wire import Message, get_flag, get_int, get_ints, get_text, get_texts, put_bytes
+from ssi.common.hostmessages import (
+    AddJournals,
+    Died,
+    Director,
+    Dying,
+    ExpectedVotes,
+    Going,
+    Heard,
+    Heartbeat,
+    Hello,
+    JournalsAdded,
+    Key,
+    LeaveCluster,
+    Membership,
+    NeedJournal,
+    PhaseReached,
+    RingChanged,
+    Trouble,
+)
+from ssi.common.nodes import fold_nodes
+from ssi.common.tagged import Dispatcher, Tagged
+from ssi.common.wire import Message
+from ssi.host.cluster.cpus import Cpus
 from ssi.host.cluster.detection import Detection
+from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.fencing import Fencing
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
-from ssi.host.cluster.member import PHASES, Member, explain_panic, read_tail
-from ssi.host.cluster.processors import Processors
+from ssi.host.cluster.member import Member, explain_panic, read_tail
 from ssi.host.cluster.publishing import Publishing
-from ssi.host.cluster.room import explain_room
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.suspects import Suspects
 from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.faults import Faults
 from ssi.host.net.published import CLUSTER, Published, parse_published
 from ssi.host.net.switch import PortKind, Switch
-from ssi.host.net.uplink import NoUplink, uplinked, way_of_node
+from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked
 from ssi.host.uml.cmdline import NodeSpec
 from ssi.host.uml.node import VirtualNode, run_node
 
@@ -46,7 +66,7 @@ BOOT_S = 60.0
 BOOT_EACH_S = 6.0
 LEAVE_S = 20.0
 STOPPING_S = 60.0
-LAST_WORDS_S = 1.0
+DRAIN_S = 1.0
 
 Report = Callable[[int, str], None]
 """Called with a node and its new phase."""
@@ -62,13 +82,14 @@ class Supervisor:
         self.spec = spec
         self.place = ClusterPlace(spec.id)
         self.switch = switch
-        self._key = put_bytes(read_key(self.place))
+        self._key = read_key(self.place)
         self.faults = Faults()
-        self.processors = Processors()
+        self.cpus = Cpus()
         self.publishing = Publishing(switch, spec.addresses, group)
         self.members: dict[int, Member] = {}
         self.changes = Changes()
-        self.on_message: dict[str, Callable[[Member, Message], None]] = {}
+        self.dispatcher = Dispatcher[[Member], None]()
+        """Handles the messages of the host lines."""
         self.on_loss: list[Callable[[int], None]] = []
         self.losses: dict[int, Loss] = {}
         """Nodes that were lost unasked, until they are added again or removed."""
@@ -88,24 +109,31 @@ class Supervisor:
         self._rebooting: set[int] = set()
         """Nodes that have left for a reboot, and restart when all nodes have left."""
         self._without_journal: set[int] = set()
-        self._deaths: dict[int, Message] = {}
+        self._deaths: dict[int, Died] = {}
         """The message that announced the last death of each node."""
         self._reports: list[Report] = []
-        self._hear: dict[str, Callable[[Member, Message], None]] = {
-            "hello": self._hear_hello, "phase": self._hear_phase, "view": self._hear_ring,
-            "member": self._hear_member, "going": self._hear_going,
-            "trouble": self._hear_trouble, "dying": self._hear_dying,
-            "no-journal": self._hear_no_journal, "journals": self._hear_journals,
-            "director": self._hear_director, "health": self._hear_health,
-            "silence": self._detection.hear_silence,
-        }  # fmt: skip
+        self._add_handlers()
+
+    def _add_handlers(self) -> None:
+        self.dispatcher.on(Hello, self._on_hello)
+        self.dispatcher.on(PhaseReached, self._on_phase)
+        self.dispatcher.on(RingChanged, self._on_ring)
+        self.dispatcher.on(Membership, self._on_membership)
+        self.dispatcher.on(Going, self._on_going)
+        self.dispatcher.on(Trouble, self._on_trouble)
+        self.dispatcher.on(Dying, self._on_dying)
+        self.dispatcher.on(NeedJournal, self._on_no_journal)
+        self.dispatcher.on(Director, self._on_director)
+        self.dispatcher.on(Heartbeat, self._on_heartbeat)
+        self.dispatcher.on(JournalsAdded, lambda *_: self._retry_mounts())
+        self.dispatcher.on(Heard, self._detection.on_heard)
 
     async def open_address(self) -> None:
         """Have the cluster's address reach the outside; raises PortTaken."""
         await self.publishing.open(self._published_at_start(CLUSTER))
 
     def list_published(self) -> list[Message]:
-        """Return which ports of this host lead where now, for `ssi ls -v` and --json."""
+        """Return this host's published ports and their targets, for `ssi ls -v` and --json."""
         of_nodes = [
             (node, p) for node in sorted(self.members) for p in self._published_at_start(node)
         ]
@@ -137,10 +165,10 @@ class Supervisor:
             self._reports.remove(report)
 
     async def _start_batch(self, nodes: list[int]) -> None:
-        within_s = BOOT_S + BOOT_EACH_S * (len(self.members) + len(nodes))
+        timeout_s = BOOT_S + BOOT_EACH_S * (len(self.members) + len(nodes))
         # Wait for all boots, or a failed boot would leave another node half started.
         booted = await asyncio.gather(
-            *(self._boot(node, within_s) for node in nodes), return_exceptions=True
+            *(self._boot(node, timeout_s) for node in nodes), return_exceptions=True
         )
         started: dict[int, Member] = {}
         for node, outcome in zip(nodes, booted, strict=True):
@@ -154,37 +182,34 @@ class Supervisor:
             troubled = any(started[n].trouble for n in nodes)
             return lost or troubled or all(started[n].ready for n in nodes)
 
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(within_s):
-                await self.changes.wait_for(all_up_or_one_lost)
+        await self.changes.wait_within(timeout_s, all_up_or_one_lost)
 
         # Check first the nodes that caused a failure.
         def only_waited(member: Member) -> bool:
             return self.members.get(member.number) is member and not member.trouble
 
         for member in sorted(started.values(), key=only_waited):
-            self._check_up(member, within_s)
+            self._check_up(member, timeout_s)
 
-    async def _wait_noticed(self, node: int, within_s: float) -> None:
+    async def _wait_noticed(self, node: int, timeout_s: float) -> None:
         """Wait until no voter sees an earlier boot of `node` in its ring."""
-        try:
-            async with asyncio.timeout(within_s):
-                await self.changes.wait_for(lambda: not self._arbiter.not_noticed(node))
-        except TimeoutError as error:
+        if not await self.changes.wait_within(
+            timeout_s, lambda: not self._arbiter.not_noticed(node)
+        ):
             blind = fold_nodes(self._arbiter.not_noticed(node))
             raise TimedOut(
-                f"node{node} cannot start: node {blind} did not notice in {within_s:.0f} s that "
+                f"node{node} cannot start: node {blind} did not notice in {timeout_s:.0f} s that "
                 "it had died", hint="do these nodes hang? `ssi ls -v` shows their rings",
-            ) from error  # fmt: skip
+            )  # fmt: skip
 
-    def _check_up(self, member: Member, within_s: float) -> None:
+    def _check_up(self, member: Member, timeout_s: float) -> None:
         node = member.number
-        said = member.why or explain_panic(member.virtual.panic)
-        said = said or read_tail(self.place.console_log(node))
-        said = said or read_tail(self.place.uml_log(node))
+        reason = member.why or explain_panic(member.virtual.panic)
+        reason = reason or read_tail(self.place.console_log(node))
+        reason = reason or read_tail(self.place.uml_log(node))
         logs = f"the node's logs are {self.place.logs}/node{node}.*"
         if self.members.get(node) is not member:
-            raise NodeLost(f"node{node} died while it booted: {said}", hint=logs)
+            raise NodeLost(f"node{node} died while it booted: {reason}", hint=logs)
         if member.trouble:
             raise SsiError(f"node{node}: {member.trouble}", hint=logs)
         if not member.ready:
@@ -192,13 +217,13 @@ class Supervisor:
                 f": the node sees {fold_nodes(member.ring)} and waits for a node that has the root"
             )  # fmt: skip
             raise TimedOut(
-                f"node{node} was not up after {within_s:.0f} s, but in phase "
+                f"node{node} was not up after {timeout_s:.0f} s, but in phase "
                 f"{member.phase!r}{waits}", hint=logs,
             )  # fmt: skip
 
-    async def _boot(self, node: int, within_s: float) -> Member:
+    async def _boot(self, node: int, timeout_s: float) -> Member:
         """Start the kernel of `node`; return when it runs."""
-        await self._wait_noticed(node, within_s)
+        await self._wait_noticed(node, timeout_s)
         make_blank(self.place.swap(node), self.spec.swap_mib << 20)
         self.place.swap(node).chmod(PRIVATE)
         for log in (self.place.console_log(node), self.place.uml_log(node)):
@@ -209,7 +234,7 @@ class Supervisor:
             swap=self.place.swap(node), memory_mib=self.spec.memory_mib,
             umid=f"n{node}-{os.getpid()}-{self._runs}", uml_dir=self.place.runtime / "uml",
             guarded=self.spec.guarded,
-            extra=tuple(self._list_words(node)),
+            extra=tuple(self._list_parameters(node)),
         )  # fmt: skip
         running: asyncio.Future[Member] = asyncio.get_running_loop().create_future()
         network = await self.switch.attach(node)
@@ -241,7 +266,7 @@ class Supervisor:
                     ]
                     status = await virtual.process.wait()
                     # The lines end with the kernel, but the node's last messages may be unread.
-                    await asyncio.wait(listening, timeout=LAST_WORDS_S)
+                    await asyncio.wait(listening, timeout=DRAIN_S)
                     for each in listening:
                         each.cancel()
                 logger.info("node%d ended with status %d", node, status)
@@ -263,24 +288,26 @@ class Supervisor:
             return self.place.root
         return self.place.half(node) if node in STORAGE_NODES else None
 
-    def _list_words(self, node: int) -> Iterator[str]:
+    def _list_parameters(self, node: int) -> Iterator[str]:
         """Yield the cluster's parameters for the nodes' kernel command lines."""
         yield f"ssi.token_ms={self.spec.token_ms}"
         if self.spec.disks > 1:
             yield "ssi.root=mirror"
             if node in STORAGE_NODES:
                 yield "ssi.half=/dev/ubda"
-        # A ramdisk of an older version does not know the word.
+        # A ramdisk of an older version does not know the parameter.
         if self.spec.addresses != (CLUSTER_ADDRESS,):
             yield f"ssi.address={','.join(self.spec.addresses)}"
 
     @contextlib.asynccontextmanager
     async def _uplinked(self, node: int) -> AsyncIterator[None]:
-        """Give `node` its way out, or note why it has none; raises PortTaken."""
+        """Give `node` its uplink, or note why it has none; raises PortTaken."""
         published = self._published_at_start(node)
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(uplinked(self.switch, way_of_node(node), published))
+                await stack.enter_async_context(
+                    uplinked(self.switch, uplink_of_node(node), published)
+                )
             except NoUplink as error:
                 if published:
                     raise
@@ -291,18 +318,18 @@ class Supervisor:
     def _add(self, virtual: VirtualNode) -> Member:
         member = Member(virtual)
         self.members[member.number] = member
-        self.processors.place(member.number, virtual.process.group)
+        self.cpus.place(member.number, virtual.process.group)
         self.losses.pop(member.number, None)
         self._arbiter.started(member.number)
         self._detection.started(member.number)
         with self.place.groups.open("a") as groups:
             groups.write(f"{virtual.process.group}\n")
-        self.changes.tell()
+        self.changes.notify()
         return member
 
     def _remove(self, member: Member, status: int) -> None:
         del self.members[member.number]
-        self.processors.forget(member.virtual.process.group)
+        self.cpus.forget(member.virtual.process.group)
         # `start` reports a node that has not come up, and an orderly leave needs no report.
         if member.ready and not member.going and not self._stopping and member.why != "":
             uml_log = self.place.uml_log(member.number)
@@ -311,16 +338,13 @@ class Supervisor:
         self._detection.died(member.number)
         self._give_orders()
         self._retry_mounts()
-        self._send_all({"is": "expected", "votes": self._arbiter.expected_votes})
+        self._send_all(ExpectedVotes(self._arbiter.expected_votes))
         if member.boot:
-            self._deaths[member.number] = {
-                "is": "died", "node": member.number, "boot": member.boot,
-                "left": member.phase == "left",
-            }  # fmt: skip
+            self._deaths[member.number] = Died(member.number, member.boot, member.phase == "left")
             self._send_all(self._deaths[member.number])
         for lose in self.on_loss:
             lose(member.number)
-        self.changes.tell()
+        self.changes.notify()
         if member.going == "reboot":
             self._rebooting.add(member.number)
         if member.going and not self.members and not self._stopping:
@@ -366,29 +390,23 @@ class Supervisor:
             lambda: not any(self.members.get(v.number) is v for v in victims)
         )
 
-    async def stop(self, *, within_s: float = LEAVE_S) -> list[int]:
-        """Tell all nodes to leave in order; kill and return the nodes that miss the deadline."""
+    async def stop(self, *, timeout_s: float = LEAVE_S) -> list[int]:
+        """Order all nodes to leave in order; kill and return the nodes that miss the deadline."""
         self._stopping = True
-        self._send_all({"is": "leave"})
-        if not await self._wait_empty(within_s):
+        self._send_all(LeaveCluster())
+        if not await self.changes.wait_within(timeout_s, lambda: not self.members):
             # init may be running its shutdown entries, which have their own time limit.
             stopping = any(member.phase == "stopping" for member in self.members.values())
-            await self._wait_empty(STOPPING_S if stopping else 0)
+            await self.changes.wait_within(STOPPING_S if stopping else 0, lambda: not self.members)
         late = sorted(self.members)
         await self.crash(late)
         return late
-
-    async def _wait_empty(self, within_s: float) -> bool:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(within_s):
-                await self.changes.wait_for(lambda: not self.members)
-        return not self.members
 
     async def apply_faults(self, faults: Faults) -> None:
         """Let the network have these faults and no others."""
         await self.switch.apply(faults)
         self.faults = faults
-        self.changes.tell()
+        self.changes.notify()
 
     async def watch_switch(self) -> None:
         """Watch the switch; raises SwitchLost, which ends the cluster, when the switch ends."""
@@ -412,119 +430,104 @@ class Supervisor:
     async def _listen(self, member: Member) -> None:
         async for message in member.virtual.line.messages():
             try:
-                kind = get_text(message, "is")
-                hear = self._hear.get(kind) or self.on_message.get(kind)
-                if hear is None:
-                    raise ProtocolError(f"unknown kind {kind!r:.40}")
-                hear(member, message)
+                self.dispatcher.dispatch(message, member)
             except (ProtocolError, UsageError) as error:
                 logger.warning("refused from node%d: %s", member.number, error)
 
-    def _hear_hello(self, member: Member, message: Message) -> None:
-        if get_int(message, "node", 1, MAX_NODE) != member.number:
+    def _on_hello(self, hello: Hello, member: Member) -> None:
+        if hello.node != member.number:
             raise ProtocolError("the hello gives another node's number")
-        member.boot = get_text(message, "boot")[:64]
-        member.virtual.line.post({"is": "key", "key": self._key})
-        if get_flag(message, "restarted"):
+        member.boot = hello.boot[:64]
+        member.virtual.line.post(Key(self._key))
+        if hello.restarted:
             logger.warning("node%d: its daemon was restarted", member.number)
             member.health.note_restart(time.monotonic())
             for lose in self.on_loss:
                 lose(member.number)
             for order in self._arbiter.standing_orders(member.number):
-                member.virtual.line.post({"is": order.value})
-            expected = {"is": "expected", "votes": self._arbiter.expected_votes}
-            member.virtual.line.post(expected)
+                member.virtual.line.post(order.value)
+            member.virtual.line.post(ExpectedVotes(self._arbiter.expected_votes))
             for death in self._deaths.values():
                 member.virtual.line.post(death)
             if self._stopping:
-                member.virtual.line.post({"is": "leave"})
+                member.virtual.line.post(LeaveCluster())
 
-    def _hear_phase(self, member: Member, message: Message) -> None:
-        phase = get_text(message, "name")
-        if phase not in PHASES:
-            raise ProtocolError(f"unknown phase {phase!r:.40}")
-        member.phase = phase
-        if phase == "mounted":
+    def _on_phase(self, phase: PhaseReached, member: Member) -> None:
+        member.phase = phase.name
+        if phase.name == "mounted":
             self._arbiter.mounted(member.number)
             self._give_orders()
-        if phase == "left":
+        if phase.name == "left":
             self._arbiter.died(member.number)
-            self._send_all({"is": "expected", "votes": self._arbiter.expected_votes})
+            self._send_all(ExpectedVotes(self._arbiter.expected_votes))
         for report in self._reports:
-            report(member.number, phase)
-        self.changes.tell()
+            report(member.number, phase.name)
+        self.changes.notify()
 
-    def _hear_ring(self, member: Member, message: Message) -> None:
-        members = get_ints(message, "members", 1, MAX_NODE)
-        member.ring = tuple(sorted(members))
-        member.quorate = get_flag(message, "quorate")
-        self._arbiter.saw(member.number, frozenset(members))
-        self._detection.saw(member, get_int(message, "ring", 0, 2**53))
+    def _on_ring(self, ring: RingChanged, member: Member) -> None:
+        member.ring = tuple(sorted(ring.members))
+        member.quorate = ring.quorate
+        self._arbiter.saw(member.number, frozenset(ring.members))
+        self._detection.saw(member, ring.ring)
         self._give_orders()
-        self.changes.tell()
+        self.changes.notify()
 
-    def _hear_member(self, member: Member, message: Message) -> None:
-        member.view = get_int(message, "view", 0, 2**53)
-        member.view_members = tuple(get_ints(message, "members", 1, MAX_NODE))
-        member.init_node = get_int(message, "init", 0, MAX_NODE)
-        self.changes.tell()
+    def _on_membership(self, membership: Membership, member: Member) -> None:
+        member.view = membership.view
+        member.view_members = tuple(membership.members)
+        member.init_node = membership.init
+        self.changes.notify()
 
-    def _hear_going(self, member: Member, message: Message) -> None:
-        member.going = get_text(message, "how")[:20]
+    def _on_going(self, going: Going, member: Member) -> None:
+        member.going = going.how[:20]
 
-    def _hear_trouble(self, member: Member, message: Message) -> None:
-        member.trouble = get_text(message, "text")[:400]
+    def _on_trouble(self, trouble: Trouble, member: Member) -> None:
+        member.trouble = trouble.text[:400]
         logger.warning("node%d: %s", member.number, member.trouble)
         if member.going and not self._stopping:
             # The node is stuck, and in a reboot the other nodes wait for its end.
             self._group.create_task(self.crash([member.number]))
-        self.changes.tell()
+        self.changes.notify()
 
-    def _hear_health(self, member: Member, message: Message) -> None:
-        member.health.hear(get_texts(message, "failures"), time.monotonic())
+    def _on_heartbeat(self, heartbeat: Heartbeat, member: Member) -> None:
+        member.health.note_heartbeat(heartbeat.failures, time.monotonic())
 
-    def _hear_dying(self, member: Member, message: Message) -> None:
+    def _on_dying(self, dying: Dying, member: Member) -> None:
         """Kill a node that reports a fatal error, so that other nodes need not wait for its end."""
-        said, room = get_text(message, "why")[:400], explain_room(self.place.state)
-        member.why = f"{said}: {room}" if room else said
+        reason, full_disk = dying.why[:400], explain_full_disk(self.place.state)
+        member.why = f"{reason}: {full_disk}" if full_disk else reason
         self._group.create_task(self.crash([member.number]))
 
-    def _hear_director(self, member: Member, message: Message) -> None:
-        """Make the member the director for the cluster addresses in `message`."""
-        # A ramdisk of an older version has a single address, and sends no list.
-        told = (
-            get_texts(message, "addresses") if "addresses" in message else [self.spec.addresses[0]]
-        )
-        addresses = [address for address in told if is_cluster_address(address)]
+    def _on_director(self, director: Director, member: Member) -> None:
+        """Make the member the director for the cluster addresses that it names."""
+        named = self.spec.addresses[:1] if director.addresses is None else director.addresses
+        addresses = [address for address in named if is_cluster_address(address)]
         logger.info("node%d receives for %s", member.number, ", ".join(addresses))
-        self._group.create_task(self.publishing.direct(member.number))
+        self._group.create_task(self.switch.direct(member.number))
         self._group.create_task(self.publishing.serve(addresses))
 
-    def _hear_no_journal(self, member: Member, _: Message) -> None:
+    def _on_no_journal(self, _: NeedJournal, member: Member) -> None:
         """Ask a mounted node to add journals for all; concurrent requests would add too many."""
         mounted = [m for m in self.members.values() if m.phase in {"mounted", "ready"}]
         self._without_journal.add(member.number)
         if mounted and not self._making_journals:
             self._making_journals = True
-            wanted = {"is": "journals", "wanted": len(self.members)}
+            wanted = AddJournals(len(self.members))
             min(mounted, key=lambda m: m.number).virtual.line.post(wanted)
 
-    def _hear_journals(self, _: Member, __: Message) -> None:
-        self._retry_mounts()
-
     def _retry_mounts(self) -> None:
-        """Tell nodes without a journal to retry; a node has added journals, or died trying."""
+        """Order nodes without a journal to retry; a node has added journals, or died trying."""
         self._making_journals = False
         for node in self._without_journal & self.members.keys():
-            self.members[node].virtual.line.post({"is": "journals", "wanted": 0})
+            self.members[node].virtual.line.post(AddJournals(0))
         self._without_journal.clear()
 
     def _give_orders(self) -> None:
         for node, order in self._arbiter.orders():
-            logger.info("node%d: %s", node, order.value)
+            logger.info("node%d: %s", node, order.value.KIND)
             if node in self.members:
-                self.members[node].virtual.line.post({"is": order.value})
+                self.members[node].virtual.line.post(order.value)
 
-    def _send_all(self, message: Message) -> None:
+    def _send_all(self, message: Tagged) -> None:
         for member in self.members.values():
             member.virtual.line.post(message)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A silent node is slow, or it hangs or is cut off: the host tells by the time that the node ran.
 
-This module does no I/O. docs/decisions/quorum.md has the reasons.
+This module does no I/O. docs/internals/quorum.md has the reasons.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Suspects:
     def report(
         self, witness: int, heard: frozenset[int], silent: Mapping[int, Activity], now_s: float
     ) -> list[Decision]:
-        """Take a report, with a look at each silent member of the witness's ring.
+        """Take a report, with a sample of each silent member of the witness's ring.
 
         The arbiter counts the nodes to be killed as condemned from now on.
         """

@@ -8,8 +8,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Self
 
+from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
-from ssi.common.nodes import MAX_NODE, fold_nodes, parse_node, parse_nodes
+from ssi.common.hostmessages import NodeOrZero
+from ssi.common.nodes import NodeNumber, fold_nodes, parse_node, parse_nodes
 
 LONGEST_DELAY_US = 60_000_000
 PPM = 1_000_000
@@ -21,7 +23,7 @@ ALL: Pair = (0, 0)
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class LinkFault:
-    """The loss and delay of frames on the way from one node to another."""
+    """The loss and delay of frames from one node to another."""
 
     drop_ppm: int = 0
     delay_us: int = 0
@@ -47,30 +49,19 @@ class Faults:
     groups: tuple[frozenset[int], ...] = ()
     links: Mapping[Pair, LinkFault] = dataclasses.field(default_factory=dict)
 
-    def with_groups(self, groups: Sequence[frozenset[int]]) -> Self:
-        """Return these faults with other partitions."""
-        return dataclasses.replace(self, groups=tuple(groups))
-
-    def with_drop(self, pair: Pair, drop_ppm: int) -> Self:
-        """Return these faults with another loss on `pair`, both ways; ALL: on every pair."""
-        return self._changed(pair, {"drop_ppm": drop_ppm})
-
-    def with_delay(self, pair: Pair, delay_us: int, jitter_us: int) -> Self:
-        """Return these faults with another delay on `pair`, both ways; ALL: on every pair."""
-        return self._changed(pair, {"delay_us": delay_us, "jitter_us": jitter_us})
-
     def link(self, pair: Pair) -> LinkFault:
         """Return the fault for frames from the first to the second node of `pair`."""
         return self.links.get(pair) or self.links.get(ALL) or LinkFault()
 
-    def _changed(self, pair: Pair, change: dict[str, int]) -> Self:
+    def with_link(self, pair: Pair, **change: int) -> Self:
+        """Return the faults with `change` on `pair` (both directions); ALL: on all pairs."""
         pairs = {*self.links, ALL} if pair == ALL else {pair, pair[::-1]}
         links = {each: dataclasses.replace(self.link(each), **change) for each in pairs}
         merged = {**self.links, **links}
         default = merged.get(ALL, LinkFault())
         # Drop entries that only repeat the default for all pairs.
-        kept = {p: f for p, f in merged.items() if f != (LinkFault() if p == ALL else default)}
-        return dataclasses.replace(self, links=kept)
+        links = {p: f for p, f in merged.items() if f != (LinkFault() if p == ALL else default)}
+        return dataclasses.replace(self, links=links)
 
     def to_json(self) -> dict[str, Any]:
         """Return the faults in the format of `from_json`."""
@@ -86,10 +77,10 @@ class Faults:
     def from_json(cls, body: object) -> Self:
         """Parse faults from a socket or a file; anything unexpected is a ProtocolError."""
         table = _table(body, {"groups", "links"})
-        groups = [frozenset(_node(n) for n in _list(group)) for group in _list(table["groups"])]
-        entries = [_link(entry) for entry in _list(table["links"])]
+        groups = wire.get(table, "groups", Sequence[frozenset[NodeNumber]])
         try:
-            return cls(check_groups(groups), dict(entries))
+            links = dict(map(_link, wire.get(table, "links", Sequence[wire.Message])))
+            return cls(check_groups(groups), links)
         except UsageError as error:
             raise ProtocolError(str(error)) from error
 
@@ -97,26 +88,22 @@ class Faults:
 # ---- parsing user input ----
 
 
-def parse_faults(words: Sequence[str], faults: Faults) -> Faults:
-    """Return `faults` as `words` change them: ``drop 1 2 10%``, ``heal`` …; or raise UsageError."""
-    match list(words):
+def parse_faults(arguments: Sequence[str], faults: Faults) -> Faults:
+    """Return `faults` after a command such as ``drop 1 2 10%`` or ``heal``; raises UsageError."""
+    match list(arguments):
         case ["partition", *groups] if groups:
-            return faults.with_groups(parse_groups(groups))
+            return Faults(check_groups([*map(parse_nodes, groups)]), faults.links)
         case ["drop", *where, amount]:
-            return faults.with_drop(parse_pair(where), parse_drop(amount))
+            return faults.with_link(parse_pair(where), drop_ppm=parse_drop(amount))
         case ["delay", *where, time]:
-            return faults.with_delay(parse_pair(where), *parse_delay(time))
+            pair, (delay_us, jitter_us) = parse_pair(where), parse_delay(time)
+            return faults.with_link(pair, delay_us=delay_us, jitter_us=jitter_us)
         case ["heal"]:
             return Faults()
     raise UsageError(
-        f"{' '.join(words)!r} is no fault of a network",
+        f"{' '.join(arguments)!r} is no fault of a network",
         hint="partition 1,2 3 · drop 1 2 10% · delay all 50ms±10ms · heal · show",
     )
-
-
-def parse_groups(words: Sequence[str]) -> tuple[frozenset[int], ...]:
-    """Return the groups that ``1,2 3-5`` names."""
-    return check_groups([parse_nodes(word) for word in words])
 
 
 def check_groups(groups: Sequence[frozenset[int]]) -> tuple[frozenset[int], ...]:
@@ -131,9 +118,9 @@ def check_groups(groups: Sequence[frozenset[int]]) -> tuple[frozenset[int], ...]
     return tuple(groups)
 
 
-def parse_pair(words: Sequence[str]) -> Pair:
+def parse_pair(arguments: Sequence[str]) -> Pair:
     """Return the pair that ``1 2`` or ``all`` names."""
-    match list(words):
+    match list(arguments):
         case ["all"]:
             return ALL
         case [first, second]:
@@ -143,7 +130,9 @@ def parse_pair(words: Sequence[str]) -> Pair:
                     f"{first} and {second} are one node", hint="name two nodes, or all"
                 )
             return pair
-    raise UsageError(f"{' '.join(words)!r} is not a pair of nodes", hint="name two nodes, or all")
+    raise UsageError(
+        f"{' '.join(arguments)!r} is not a pair of nodes", hint="name two nodes, or all"
+    )
 
 
 def parse_drop(text: str) -> int:
@@ -179,11 +168,9 @@ def _microseconds(text: str, whole: str) -> int:
 
 def render_faults(faults: Faults) -> list[str]:
     """Return lines that describe the injected faults."""
-    lines = [f"partition {' | '.join(fold_nodes(group) for group in faults.groups)}"]
-    if not faults.groups:
-        lines = []
+    lines = [f"partition {' | '.join(map(fold_nodes, faults.groups))}"] if faults.groups else []
     for pair, fault in sorted(faults.links.items()):
-        # Faults are set both ways: one line a pair unless the ways differ.
+        # Faults are set in both directions: one line a pair unless the directions differ.
         if pair[0] > pair[1] and faults.links.get(pair[::-1]) == fault:
             continue
         lines.append(f"{_name(pair, faults)}: {_render_link(fault)}")
@@ -216,32 +203,9 @@ def _table(body: object, keys: set[str]) -> dict[str, Any]:
     return body
 
 
-def _list(body: object) -> list[Any]:
-    if not isinstance(body, list):
-        raise ProtocolError(f"faults: {body!r} is not a list")
-    return body
-
-
-def _integer(body: object) -> int:
-    if not isinstance(body, int) or isinstance(body, bool):
-        raise ProtocolError(f"faults: {body!r} is not a whole number")
-    return body
-
-
-def _node(body: object, *, least: int = 1) -> int:
-    node = _integer(body)
-    if not least <= node <= MAX_NODE:
-        raise ProtocolError(f"faults: {node} is not a node")
-    return node
-
-
 def _link(body: object) -> tuple[Pair, LinkFault]:
-    table = dict(_table(body, {"pair", "drop_ppm", "delay_us", "jitter_us"}))
-    nodes = [_node(node, least=0) for node in _list(table.pop("pair"))]
-    if len(nodes) != 2 or (nodes[0] == nodes[1]) != (nodes == [0, 0]) or nodes.count(0) == 1:
-        raise ProtocolError(f"faults: {nodes} is not a pair of nodes")
-    values = {key: _integer(value) for key, value in table.items()}
-    try:
-        return (nodes[0], nodes[1]), LinkFault(**values)
-    except UsageError as error:
-        raise ProtocolError(str(error)) from error
+    table = _table(body, {"pair", "drop_ppm", "delay_us", "jitter_us"})
+    pair = wire.get(table, "pair", tuple[NodeOrZero, NodeOrZero])
+    if pair != ALL and (pair[0] == pair[1] or 0 in pair):
+        raise ProtocolError(f"faults: {list(pair)} is not a pair of nodes")
+    return pair, wire.load(LinkFault, table)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Ports of the host that lead into a cluster: parsing and printing."""
+"""Ports of the host that are forwarded into a cluster: parsing and printing."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ CLUSTER = 0
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Published:
-    """A port of the host that leads to a port of a node, or of the cluster's address."""
+    """A port of the host that is forwarded to a port of a node, or of the cluster's address."""
 
     address: str
     host_port: int

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The cluster's Ethernet switch: native/switch.c as a process, and its control protocol."""
+"""The cluster's Ethernet switch: native/switch/switch.c as a process, and its control protocol."""
 
 from __future__ import annotations
 
-import array
 import asyncio
 import contextlib
 import dataclasses
@@ -18,7 +17,7 @@ from typing import Self
 
 from ssi.common.addresses import pack
 from ssi.common.errors import ProtocolError, SsiError
-from ssi.host import native
+from ssi.host.build import native
 from ssi.host.net.faults import Faults
 
 SOCKET_BUFFER_BYTES = 2 << 20
@@ -27,7 +26,7 @@ SOCKET_BUFFER_BYTES = 2 << 20
 ANSWER_DEADLINE_S = 10
 """The switch answers in microseconds, later on a swapping host. Beyond this, the switch hangs."""
 
-# Layout and numbers as in native/switch.c: struct request, struct report, struct counters.
+# Layout and numbers as in native/switch/switch.c: struct request, struct report, struct counters.
 _REQUEST = struct.Struct("=8I")
 _REPORT = struct.Struct("=4I10Q")
 _ATTACH, _DETACH, _STATS, _CLEAR, _GROUP, _LINK, _COMMIT, _DIRECT, _PUBLISH, _SOURCE = range(1, 11)
@@ -56,7 +55,7 @@ class Port:
 
     kind: PortKind
     node: int
-    """Of CLUSTER: which of the cluster's ways out, 0 being that of its first address."""
+    """Of CLUSTER: which of the cluster's uplinks, 0 being that of its first address."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -64,7 +63,8 @@ class PortStats:
     """A port's counters since the port was plugged in; `in` counts frames from its owner.
 
     A `malformed` frame has no valid length, `spoofed` another sender's address, `unknown` no
-    receiver. `faulted` was dropped on purpose, `full` at a full receiver; `held` waited for room.
+    receiver. `faulted` was dropped on purpose, `full` at a full receiver;
+    `held` waited for buffer space.
     """
 
     frames_in: int
@@ -150,7 +150,7 @@ class Switch:
         return wire
 
     async def attach_stream(self, port: Port, stream: socket.socket) -> None:
-        """Plug `stream` (passt's framing) in as a way out, and close it here."""
+        """Plug `stream` (passt's framing) in as an uplink, and close it here."""
         with stream:
             await self._ask(_ATTACH, port, fd=stream.fileno())
 
@@ -160,27 +160,27 @@ class Switch:
         await self._ask(_DETACH, Port(PortKind.UPLINK, node))
 
     async def detach_stream(self, port: Port) -> None:
-        """Take away a way out."""
+        """Take away an uplink."""
         await self._ask(_DETACH, port)
 
     async def direct(self, node: int) -> None:
         """Make `node` the director while the node has its port; 0 means no director."""
         await self._ask(_DIRECT, Port(PortKind.NODE, node))
 
-    async def lead_out(self, address: str | None, way: int) -> None:
-        """Route packets from this cluster address through the cluster's way out `way`.
+    async def route_address(self, address: str | None, uplink: int) -> None:
+        """Route packets from this cluster address through the cluster's `uplink`.
 
-        With None, no address uses that way out any more.
+        With None, no address uses that uplink any more.
         """
         packed = (_MAPPED + pack(address))[-16:] if address else bytes(16)
-        await self._ask(_SOURCE, Port(PortKind.CLUSTER, way), *struct.unpack("=4I", packed))
+        await self._ask(_SOURCE, Port(PortKind.CLUSTER, uplink), *struct.unpack("=4I", packed))
 
-    async def publish(self, protocol: int, number: int, way: int, source: int = 0) -> None:
-        """Have answers from this port take the cluster's way out `way`.
+    async def publish(self, protocol: int, number: int, uplink: int, source: int = 0) -> None:
+        """Have answers from this port take the cluster's `uplink`.
 
-        `source` is the way out of the answers' address; with 0 as `way`, the answers take `source`.
+        `source` is the uplink of the answers' address, which they take if `uplink` is 0.
         """
-        await self._ask(_PUBLISH, Port(PortKind.CLUSTER, way), protocol << 16 | number, source)
+        await self._ask(_PUBLISH, Port(PortKind.CLUSTER, uplink), protocol << 16 | number, source)
 
     async def send(self, node: int, frame: bytes) -> None:
         """Send a frame to `node`, if the node has a port. The network's faults do not apply."""
@@ -234,7 +234,9 @@ class Switch:
             raise self._lost
         fields = [kind, port.kind, port.node, *values]
         request = _REQUEST.pack(*fields, *[0] * (8 - len(fields)))
-        rights = [] if fd is None else [_rights(fd)]
+        rights = (
+            [] if fd is None else [(socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", fd))]
+        )
         try:
             self._control.sendmsg([request, frame], rights)
         except OSError as error:
@@ -304,10 +306,6 @@ class Switch:
                 answer.set_exception(self._lost)
         self._answers.clear()
         return self._lost
-
-
-def _rights(fd: int) -> tuple[int, int, array.array[int]]:
-    return socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [fd])
 
 
 def _wire() -> tuple[socket.socket, socket.socket]:

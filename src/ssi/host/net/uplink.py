@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A way out to the host's network: one passt process, plugged into the switch."""
+"""An uplink to the host's network: one passt process, plugged into the switch."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ START_DEADLINE_S = 10
 
 
 class NoUplink(SsiError):
-    """The nodes have no way out: passt is missing or cannot run here. The nodes still work."""
+    """The nodes have no uplink: passt is missing or cannot run here. The nodes still work."""
 
     code = "no-uplink"
 
@@ -36,8 +36,8 @@ class PortTaken(SsiError):
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
-class Way:
-    """A way out: its port on the switch, and the address that it serves."""
+class Uplink:
+    """An uplink: its port on the switch, and the address that it serves."""
 
     port: Port
     address: str
@@ -45,18 +45,18 @@ class Way:
     gateway_mac: str
 
 
-def way_of_node(node: int) -> Way:
-    """Return the way out of `node`."""
+def uplink_of_node(node: int) -> Uplink:
+    """Return the uplink of `node`."""
     port = Port(PortKind.UPLINK, node)
-    return Way(port, addresses.node_address(node), addresses.GATEWAY, addresses.GATEWAY_MAC)
+    return Uplink(port, addresses.node_address(node), addresses.GATEWAY, addresses.GATEWAY_MAC)
 
 
-def way_of_cluster(address: str, number: int) -> Way:
-    """Return one of the ways out of an address of the cluster."""
+def uplink_of_cluster(address: str, number: int) -> Uplink:
+    """Return one of the uplinks of an address of the cluster."""
     ipv6 = addresses.is_ipv6(address)
     gateway = addresses.CLUSTER_GATEWAY6 if ipv6 else addresses.CLUSTER_GATEWAY
     port = Port(PortKind.CLUSTER, number)
-    return Way(port, address, gateway, addresses.CLUSTER_GATEWAY_MAC)
+    return Uplink(port, address, gateway, addresses.CLUSTER_GATEWAY_MAC)
 
 
 def find_passt() -> str:
@@ -67,8 +67,8 @@ def find_passt() -> str:
     return passt
 
 
-def passt_argv(passt: str, way: Way, fd: int, ports: Sequence[Published]) -> list[str]:
-    """Return the command line of the passt that serves `way` over the connected socket `fd`.
+def passt_argv(passt: str, uplink: Uplink, fd: int, ports: Sequence[Published]) -> list[str]:
+    """Return the command line of the passt that serves `uplink` over the connected socket `fd`.
 
     Only options that both Debian 12 (2023) and 13 (2025) have.
     """
@@ -77,21 +77,21 @@ def passt_argv(passt: str, way: Way, fd: int, ports: Sequence[Published]) -> lis
         "--foreground", "--quiet",
         # passt ends when this socket closes, so passt never outlives the switch.
         "--fd", str(fd),
-        "--address", way.address,
-        "--gateway", way.gateway, "--mac-addr", way.gateway_mac,
+        "--address", uplink.address,
+        "--gateway", uplink.gateway, "--mac-addr", uplink.gateway_mac,
         "--mtu", str(addresses.MTU),
         # Nodes have fixed addresses.
         "--no-dhcp", "--no-dhcpv6", "--no-ra",
     ]  # fmt: skip
-    argv += ["--ipv6-only"] if addresses.is_ipv6(way.address) else [
+    argv += ["--ipv6-only"] if addresses.is_ipv6(uplink.address) else [
         "--ipv4-only", "--netmask", str(addresses.PREFIX_LENGTH), "--no-ndp",
         "--dns-forward", addresses.NAME_SERVER,
     ]  # fmt: skip
     has_udp = any(port.protocol == UDP for port in ports)
-    if ports and way.port.kind is PortKind.CLUSTER:
-        # No other protocol takes this way out, and passt takes 4 or 11 MB less.
+    if ports and uplink.port.kind is PortKind.CLUSTER:
+        # No other protocol takes this uplink, and passt takes 4 or 11 MB less.
         argv += ["--no-tcp" if has_udp else "--no-udp"]
-        if not addresses.is_ipv6(way.address):  # IPv6 neighbour discovery needs ICMP
+        if not addresses.is_ipv6(uplink.address):  # IPv6 neighbour discovery needs ICMP
             argv += ["--no-icmp"]
     if not has_udp:
         # The gateway would lead to the host's loopback, where services trust every client. The
@@ -105,9 +105,9 @@ def passt_argv(passt: str, way: Way, fd: int, ports: Sequence[Published]) -> lis
 
 @contextlib.asynccontextmanager
 async def uplinked(
-    switch: Switch, way: Way, ports: Sequence[Published] = ()
+    switch: Switch, uplink: Uplink, ports: Sequence[Published] = ()
 ) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run a passt for `way` during the block; yields the process. Raises NoUplink or PortTaken.
+    """Run a passt for `uplink` during the block; yields the process. Raises NoUplink or PortTaken.
 
     No parent-death signal: the kernel clears it when passt enters its user namespace.
     """
@@ -117,7 +117,7 @@ async def uplinked(
     ours, theirs = socket.socketpair()
     with ours, tempfile.TemporaryFile() as log:
         with theirs:
-            argv = passt_argv(passt, way, theirs.fileno(), ports)
+            argv = passt_argv(passt, uplink, theirs.fileno(), ports)
             process = await asyncio.create_subprocess_exec(
                 *argv,
                 pass_fds=[theirs.fileno()],
@@ -128,14 +128,14 @@ async def uplinked(
                 start_new_session=True,
             )
         try:
-            await _wait_ready(ours, way, log, ports)
-            await switch.attach_stream(way.port, ours)
+            await _wait_ready(ours, uplink, log, ports)
+            await switch.attach_stream(uplink.port, ours)
             yield process
         finally:
             await _end(process)
             # Detach, so that the switch reports no close event after the caller has left the block.
             with contextlib.suppress(SwitchLost):
-                await switch.detach_stream(way.port)
+                await switch.detach_stream(uplink.port)
 
 
 def _check_free(port: Published) -> None:
@@ -155,10 +155,10 @@ def _port_taken(port: Published) -> PortTaken:
 
 
 async def _wait_ready(
-    stream: socket.socket, way: Way, log: IO[bytes], ports: Sequence[Published]
+    stream: socket.socket, uplink: Uplink, log: IO[bytes], ports: Sequence[Published]
 ) -> None:
     """Return once passt, asked for the gateway, has answered: by then its ports are bound."""
-    question = _ndp_question(way) if addresses.is_ipv6(way.address) else _arp_question(way)
+    question = _ndp_question(uplink) if addresses.is_ipv6(uplink.address) else _arp_question(uplink)
     loop = asyncio.get_running_loop()
     stream.setblocking(False)
     try:
@@ -182,9 +182,9 @@ async def _read_exactly(stream: socket.socket, count: int) -> bytes:
     return got
 
 
-def _mac_of(way: Way) -> bytes:
+def _mac_of(uplink: Uplink) -> bytes:
     """Return the MAC address that passt sends to; the switch rewrites it in cluster frames."""
-    return bytes.fromhex(addresses.node_mac(way.port.node).replace(":", ""))
+    return bytes.fromhex(addresses.node_mac(uplink.port.node).replace(":", ""))
 
 
 def link_address(address: str) -> bytes:
@@ -192,23 +192,23 @@ def link_address(address: str) -> bytes:
 
     passt sends traffic from the host's own ::1 to the last link-local address that it has seen.
     """
-    words = struct.unpack(">8H", addresses.pack(address))
-    return struct.pack(">H10xHH", 0xFE80, (sum(words[:-1]) - 0xFE80) % 0xFFFF, words[-1])
+    groups = struct.unpack(">8H", addresses.pack(address))
+    return struct.pack(">H10xHH", 0xFE80, (sum(groups[:-1]) - 0xFE80) % 0xFFFF, groups[-1])
 
 
-def _ndp_question(way: Way) -> bytes:
-    mac, gateway = _mac_of(way), addresses.pack(way.gateway)
+def _ndp_question(uplink: Uplink) -> bytes:
+    mac, gateway = _mac_of(uplink), addresses.pack(uplink.gateway)
     asked = struct.pack(">BBHI16sBB6s", 135, 0, 0, 0, gateway, 1, 1, mac)
     head = struct.pack(">IHBB16s16s", 6 << 28, len(asked), socket.IPPROTO_ICMPV6, 255,
-                       link_address(way.address), gateway)  # fmt: skip
+                       link_address(uplink.address), gateway)  # fmt: skip
     return b"\xff" * 6 + mac + b"\x86\xdd" + head + asked
 
 
-def _arp_question(way: Way) -> bytes:
-    mac = _mac_of(way)
-    sender = mac + socket.inet_aton(way.address)
+def _arp_question(uplink: Uplink) -> bytes:
+    mac = _mac_of(uplink)
+    sender = mac + socket.inet_aton(uplink.address)
     head = b"\xff" * 6 + mac + bytes.fromhex("0806" + "0001080006040001")
-    return head + sender + bytes(6) + socket.inet_aton(way.gateway)
+    return head + sender + bytes(6) + socket.inet_aton(uplink.gateway)
 
 
 def _explain(log: IO[bytes], ports: Sequence[Published]) -> SsiError:

@@ -25,7 +25,7 @@ class Doing(enum.Enum):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Activity:
-    """One look at a node."""
+    """One sample of a node's activity."""
 
     doing: Doing
     cpu_s: float

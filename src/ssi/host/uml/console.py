@@ -4,13 +4,12 @@
 from __future__ import annotations
 
 import asyncio
-import collections
 import contextlib
 import os
 from collections.abc import Callable
 from pathlib import Path
 
-KEPT = 32 * 1024
+BUFFER_BYTES = 32 * 1024
 """Bytes of past output that a newly attached client receives."""
 
 BEHIND = 1 << 20
@@ -24,16 +23,16 @@ class Console:
 
     def __init__(self, log: Path) -> None:
         """Make the console; the caller closes `uml_ends` once the UML process has them."""
-        # Pipes: UML writes an echo byte by byte, and a socket has no room for more than 300 writes.
-        # A byte that finds no room is not echoed until the next key, if at all.
+        # Pipes: UML writes an echo byte by byte, and a socket has space for only 300 writes.
+        # A byte that finds no space is not echoed until the next key, if at all.
         uml_input, self._typing = os.pipe()
         self._saying, uml_output = os.pipe()
         self.uml_ends: tuple[int, ...] = (uml_input, uml_output)
         for end in (self._typing, self._saying):
             os.set_blocking(end, False)
         self._log = log.open("ab", buffering=0)
-        self._past = collections.deque[bytes]()
-        self._past_size = 0
+        self.past = b""
+        """The console's most recent output."""
         self._watchers: set[Watcher] = set()
         self._typed = bytearray()
         asyncio.get_running_loop().add_reader(self._saying, self._read)
@@ -50,20 +49,9 @@ class Console:
             return
         with contextlib.suppress(OSError):  # a full disk must not end the node
             self._log.write(data)
-        self._remember(data)
+        self.past = (self.past + data)[-BUFFER_BYTES:]
         for watcher in tuple(self._watchers):
             watcher(data)
-
-    def _remember(self, data: bytes) -> None:
-        self._past.append(data)
-        self._past_size += len(data)
-        while self._past_size - len(self._past[0]) >= KEPT:
-            self._past_size -= len(self._past.popleft())
-
-    @property
-    def past(self) -> bytes:
-        """The console's most recent output."""
-        return b"".join(self._past)[-KEPT:]
 
     def attach(self, watcher: Watcher) -> None:
         """Call `watcher` with the console's output from now on."""
@@ -76,7 +64,7 @@ class Console:
     def type(self, data: bytes) -> None:
         """Type `data` at the console."""
         # An unread terminal holds 4 KB; excess input is dropped, as on a real terminal.
-        self._typed += data[: max(0, KEPT - len(self._typed))]
+        self._typed += data[: max(0, BUFFER_BYTES - len(self._typed))]
         self._flush()
 
     def _flush(self) -> None:

@@ -17,11 +17,11 @@ class Links(contextlib.ExitStack):
         super().__init__()
         self._prefix = prefix
 
-    def name(self, path: Path, word: str) -> Path:
-        """Return `path` if it is plain, else a link to `path` whose name ends with `word`."""
+    def name(self, path: Path, suffix: str) -> Path:
+        """Return `path` if it is plain, else a link to `path` whose name ends with `suffix`."""
         if is_plain(path):
             return path
-        link = self._prefix.with_name(f"{self._prefix.name}.{word}")
+        link = self._prefix.with_name(f"{self._prefix.name}.{suffix}")
         link.symlink_to(path.absolute())
         self.callback(link.unlink, missing_ok=True)
         return link

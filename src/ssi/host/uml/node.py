@@ -32,7 +32,7 @@ class VirtualNode:
     panic: str = ""
     """The kernel's message when the kernel panicked or hung."""
 
-    def hear(self, notification: Notification) -> None:
+    def on_notification(self, notification: Notification) -> None:
         """Record a notification from the kernel."""
         if notification.kind in {Kind.PANIC, Kind.HANG}:
             self.panic = notification.text
@@ -85,7 +85,7 @@ async def run_node(
         for end in (line_end, fence_end, streams_end, network):
             end.close()
         node = VirtualNode(spec.node, process, console, line, fence, streams)
-        notify.hear = node.hear
+        notify.on_notification = node.on_notification
         try:
             yield node
         finally:

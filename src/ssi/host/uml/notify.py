@@ -49,7 +49,7 @@ class NotifySocket:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.hear: Callable[[Notification], None] = lambda _: None
+        self.on_notification: Callable[[Notification], None] = lambda _: None
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         path.unlink(missing_ok=True)
         self._socket.bind(str(path))
@@ -61,7 +61,7 @@ class NotifySocket:
         except BlockingIOError:
             return
         if notification:
-            self.hear(notification)
+            self.on_notification(notification)
 
     def close(self) -> None:
         """Close the socket and remove its file."""

@@ -40,7 +40,7 @@ class Type(enum.IntEnum):
     CANCEL = 4
     DONE = 5
     PEERS = 16
-    LEAD = 17
+    ROUTE = 17
     CHANNEL = 18
     REPLY = 19
     LISTENER = 20
@@ -49,7 +49,7 @@ class Type(enum.IntEnum):
     REQUEST = 32
     HELD = 33
     GONE = 34
-    TOLD = 35
+    LISTED = 35
     SYSCALL = 36
     UNDOES = 37
     REMOVED = 38
@@ -93,7 +93,7 @@ class Operation(enum.IntEnum):
     KEEP = 34
     FREEZE = 40
     GIVE_BACK = 41
-    GO_ON = 42
+    CONTINUE = 42
     CONNECT = 48
     LISTEN = 49
     CARRY = 50
@@ -124,8 +124,8 @@ class About(enum.IntFlag):
     """
 
 
-class Lead(enum.IntFlag):
-    """The flags of a LEAD frame."""
+class RouteFlag(enum.IntFlag):
+    """The flags of a ROUTE frame."""
 
     MOVES = 1
     DECIDED = 2

@@ -8,25 +8,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import itertools
 import logging
+from typing import Annotated, TypeVar, cast
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
-from ssi.common.wire import Message
-from ssi.node.asking import Asking
-from ssi.node.cluster import Cluster
-from ssi.node.ics.answering import Call
-from ssi.node.ics.ics import Ics
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.objects import Home
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.porter import Porter
 from ssi.node.porter.snapshots import Snapshot, Snapshots
-from ssi.node.state.objects import Home
 
 logger = logging.getLogger(__name__)
 
-MAX_NUMBER = 2**64 - 1
-MAX_SIZE = 128 * 1024
 MAX_LISTED = 500
 """The number of objects that fit in an answer."""
 
@@ -34,22 +33,67 @@ PIECE = 32 * 1024
 """The bytes of a snapshot in one ICS answer."""
 
 
+Number = Annotated[int, range(2**64)]
+Size = Annotated[int, range(128 * 1024 + 1)]
+R = TypeVar("R", bound=wire.Record)
+
+
+class ListSnapshots(Request[list[tuple[Number, Number]]], kind="list"):
+    """Asks for the numbers and versions of a dead home's objects that follow `after`."""
+
+    dead: Home
+    after: Number
+
+
+class Piece(wire.Record):
+    """A piece of a snapshot that has `size` bytes in all."""
+
+    owner: wire.Word
+    size: Size
+    data: bytes
+
+
+class FetchSnapshot(Request[Piece | None], kind="fetch"):
+    """Asks for a piece of a snapshot; None if the node lacks this version."""
+
+    number: Number
+    version: Number
+    offset: Size
+
+
+class ForgetSnapshot(Request[None], kind="gone"):
+    """Reports that an object was removed."""
+
+    number: Number
+
+
+@functools.cache
+def _derive(base: type[R], prefix: str) -> type[R]:
+    """Return the request for one kind of object: "list" becomes "queue-list"."""
+    return cast("type[R]", type(base.__name__, (base,), {}, kind=f"{prefix}-{base.KIND}"))
+
+
 class Heirs:
     """This node as an heir, for one kind of object."""
 
     def __init__(
-        self, kind: Kind, snapshots: Snapshots, porter: Porter, cluster: Cluster, asking: Asking,
+        self, kind: Kind, snapshots: Snapshots, porter: Porter, cluster: Cluster, rpc: Rpc,
         ics: Ics,
     ) -> None:  # fmt: skip
         self._kind = kind
         self._snapshots = snapshots
         self._porter = porter
         self._cluster = cluster
-        self._asking = asking
+        self._rpc = rpc
         self._name = kind.name.lower()
-        ics.serve(f"{self._name}-list", self._answer_list)
-        ics.serve(f"{self._name}-fetch", self._answer_fetch)
-        ics.serve(f"{self._name}-gone", self._answer_gone)
+        self._list_request = _derive(ListSnapshots, self._name)
+        self._fetch_request = _derive(FetchSnapshot, self._name)
+        self._forget_request = _derive(ForgetSnapshot, self._name)
+        ics.serve(
+            self._list_request.answered_by(self._answer_list),
+            self._fetch_request.answered_by(self._answer_fetch),
+            self._forget_request.answered_by(self._answer_gone),
+        )
 
     def _is_over(self, home: Home) -> bool:
         state = self._cluster.known
@@ -57,41 +101,30 @@ class Heirs:
 
     # -- serving snapshots -----------------------------------------------------------------------
 
-    async def _answer_list(self, call: Call) -> Message:
-        dead = wire.get(call.body, "dead", Home)
-        after = wire.get_int(call.body, "after", 0, MAX_NUMBER)
+    async def _answer_list(self, request: ListSnapshots, _: Call) -> list[tuple[int, int]]:
         # Once the node counts as dead here, the porter accepts no more of its snapshots.
         await self._cluster.wait_known()
-        await self._cluster.changes.wait_for(lambda: self._is_over(dead))
+        await self._cluster.changes.wait_for(lambda: self._is_over(request.dead))
         await self._porter.settle()
-        known = self._snapshots.list_of(dead.owner)
-        return {
-            "objects": [
-                {"object": one.object, "version": one.version}
-                for one in [one for one in known if one.object > after][:MAX_LISTED]
-            ]
-        }
+        known = self._snapshots.list_of(request.dead.owner)
+        found = [(one.object, one.version) for one in known if one.object > request.after]
+        return found[:MAX_LISTED]
 
-    async def _answer_fetch(self, call: Call) -> Message:
-        one = self._snapshots.find(wire.get_int(call.body, "object", 0, MAX_NUMBER))
-        offset = wire.get_int(call.body, "offset", 0, MAX_SIZE)
-        if one is None or one.version != wire.get_int(call.body, "version", 0, MAX_NUMBER):
-            return {"size": 0, "data": ""}
-        return {
-            "owner": one.owner, "size": len(one.data),
-            "data": wire.put_bytes(one.data[offset : offset + PIECE]),
-        }  # fmt: skip
+    async def _answer_fetch(self, request: FetchSnapshot, _: Call) -> Piece | None:
+        one = self._snapshots.find(request.number)
+        if one is None or one.version != request.version:
+            return None
+        return Piece(one.owner, len(one.data), one.data[request.offset : request.offset + PIECE])
 
-    async def _answer_gone(self, call: Call) -> Message:
-        self._snapshots.forget(wire.get_int(call.body, "object", 0, MAX_NUMBER))
-        return {}
+    async def _answer_gone(self, request: ForgetSnapshot, _: Call) -> None:
+        self._snapshots.forget(request.number)
 
     # -- taking objects over ---------------------------------------------------------------------
 
     async def gather(self, *dead: Home) -> list[Snapshot]:
         """Return the latest snapshot on any node of each object of dead nodes, newest first."""
         latest: dict[int, tuple[int, int]] = {}
-        for node, home in itertools.product([*self._asking.others, self._asking.node], dead):
+        for node, home in itertools.product([*self._rpc.others, self._rpc.node], dead):
             with contextlib.suppress(SsiError):
                 for number, version in await self._list(node, home):
                     latest[number] = max(latest.get(number, (0, 0)), (version, node))
@@ -102,31 +135,23 @@ class Heirs:
         """Return the objects and versions of a node's snapshots; raises SsiError."""
         listed: list[tuple[int, int]] = []
         while True:
-            words = {"dead": dead, "after": listed[-1][0] if listed else 0}
-            answer = await self._asking.ask(node, f"{self._name}-list", words)
-            found = wire.get_objects(answer, "objects")
-            for one in found:
-                number, version = (
-                    wire.get_int(one, word, 0, MAX_NUMBER) for word in ("object", "version")
-                )
-                listed.append((number, version))
+            after = listed[-1][0] if listed else 0
+            found = await self._rpc.ask(node, self._list_request(dead, after))
+            listed += found
             if len(found) < MAX_LISTED:
                 return listed
 
     async def _fetch(self, number: int, version: int, node: int) -> Snapshot | None:
-        data, size, owner = b"", 1, 0
+        data = b""
         with contextlib.suppress(SsiError):
-            while len(data) < size:
-                words = {"object": number, "version": version, "offset": len(data)}
-                answer = await self._asking.ask(node, f"{self._name}-fetch", words)
-                size = wire.get_int(answer, "size", 0, MAX_SIZE)
-                piece = wire.get_bytes(answer, "data")
-                if not piece:
+            while True:
+                request = self._fetch_request(number, version, len(data))
+                piece = await self._rpc.ask(node, request)
+                if piece is None or not piece.data:
                     break
-                owner = wire.get_int(answer, "owner", 0, 2**32 - 1)
-                data += piece
-            else:
-                return Snapshot.load(owner, data)
+                data += piece.data
+                if len(data) >= piece.size:
+                    return Snapshot.load(piece.owner, data)
         logger.error("the heir cannot recreate an object: node%d did not send its snapshot", node)
         return None
 
@@ -135,21 +160,21 @@ class Heirs:
         if not one.is_whole:
             logger.warning("%s %x was too large for a snapshot", self._name, one.object)
             return None
-        wish = Frame(Type.CALL, self._kind, Operation.RESTORE, value=value, data=one.data)
-        made = await self._porter.do_own(wish)
+        restore = Frame(Type.CALL, self._kind, Operation.RESTORE, value=value, data=one.data)
+        made = await self._porter.do_own(restore)
         if made.result < 0:
             logger.info("%s %x was not recreated: error %d", self._name, one.object, -made.result)
             return None
-        await self.tell(made.snapshot)
+        await self.send_snapshot(made.snapshot)
         return made
 
-    async def tell(self, snapshot: bytes) -> None:
+    async def send_snapshot(self, snapshot: bytes) -> None:
         """Send the snapshot of a local object to the other nodes."""
-        keep = Frame(
+        store = Frame(
             Type.CALL, self._kind, Operation.KEEP, Flag.FORGOTTEN, data=snapshot
         )  # fmt: skip
-        owners = [self._porter.owner(node) for node in self._asking.others]
-        await asyncio.gather(*(self._porter.ask(owner, keep) for owner in owners))
+        owners = [self._porter.owner(node) for node in self._rpc.others]
+        await asyncio.gather(*(self._porter.ask(owner, store) for owner in owners))
 
     # -- removed objects -------------------------------------------------------------------------
 
@@ -157,5 +182,4 @@ class Heirs:
         """Make all nodes forget an object, so that no heir recreates it if this node dies."""
         self._snapshots.forget(number)
         if self._snapshots.take_copied(number):
-            others, words = self._asking.others, {"object": number}
-            await self._asking.ask_all(others, f"{self._name}-gone", words)
+            await self._rpc.ask_all(self._rpc.others, self._forget_request(number))

@@ -3,16 +3,14 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-import dataclasses
 import errno
 import os
 
-from ssi.node.cluster import Cluster
-from ssi.node.state.objects import MOST, Home, Objects, Table
-from ssi.node.state.objects import Homes as Known
-from ssi.node.state.view import View
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.objects import MOST, Claim, Home, Objects, Release, Table
+from ssi.node.cluster.state.objects import Homes as Known
+from ssi.node.cluster.state.view import View
 
 CHANGE_S = 0.1
 
@@ -44,11 +42,11 @@ class Homes:
         return sorted(self.view.alive - {self._cluster.node})
 
     def is_alive(self, home: Home) -> bool:
-        """Tell whether a home's node still runs in the same boot."""
+        """Return whether a home's node still runs in the same boot."""
         return home.is_alive(self.view)
 
     def is_lowest(self) -> bool:
-        """Tell whether this node is the lowest member, which does the unassigned work."""
+        """Return whether this node is the lowest member, which does the unassigned work."""
         return self._cluster.node == min(self.view.members, default=0)
 
     @property
@@ -62,11 +60,11 @@ class Homes:
         return home if home and self.is_alive(home) else None
 
     def is_here(self, name: str) -> bool:
-        """Tell whether this node has an object or is creating that object."""
+        """Return whether this node has an object or is creating that object."""
         return self.all.get(name) == self.own
 
     def is_moving(self, name: str) -> bool:
-        """Tell whether an object's home is dead and an heir may recreate the object."""
+        """Return whether an object's home is dead and an heir may recreate the object."""
         return self._objects.is_moving(self._table, name, self.view)
 
     def follow(self, home: Home) -> Home | None:
@@ -75,16 +73,13 @@ class Homes:
 
     async def wait_change(self) -> None:
         """Wait for a change, or for a short time: some changes come without a notification."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(CHANGE_S):
-                await self._cluster.changes.wait()
+        await wait_at_most(CHANGE_S, self._cluster.changes.wait())
 
     # -- claims and releases ---------------------------------------------------------------------
 
-    def propose(self, operation: str, name: str) -> None:
-        """Propose that this node claim or release a name, without waiting."""
-        words = {**dataclasses.asdict(self.own), "table": self._table, "name": name}
-        self._cluster.propose("objects", operation, **words)
+    def propose_claim(self, name: str) -> None:
+        """Claim a name for this node, without waiting."""
+        self._cluster.propose(Claim(self._table, name, self.own))
 
     def _is_full(self, name: str) -> bool:
         return name not in self.all and len(self.all) >= MOST[self._table]
@@ -99,7 +94,7 @@ class Homes:
             return bool(self.find(name)) or self.is_moving(name) or self._is_full(name)
 
         if not is_decided():
-            self.propose("claim", name)
+            self.propose_claim(name)
             await self._cluster.changes.wait_for(is_decided)
         if self._is_full(name):
             raise OSError(full, os.strerror(full))
@@ -108,5 +103,5 @@ class Homes:
     async def release(self, name: str) -> None:
         """Release a name; return when this node's replica shows the release."""
         if self.is_here(name):
-            self.propose("release", name)
+            self._cluster.propose(Release(self._table, name, self.own))
             await self._cluster.changes.wait_for(lambda: not self.is_here(name))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ssid's interface to this node's porter (native/porter/porter.c).
+"""ssid's interface to this node's porter (native/porter/main.c).
 
 The porter outlives ssid, as its objects must. If the porter is killed, ssid repeats its orders to
 the next porter.
@@ -16,24 +16,24 @@ import os
 from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.addresses import node_address
-from ssi.node.cluster import Cluster, OnChange
-from ssi.node.ics.ics import Ics
+from ssi.node.cluster.cluster import Cluster, OnChange
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.state.objects import Home
+from ssi.node.cluster.state.state import State
 from ssi.node.porter.frames import (
     FRAME_GHOST,
     KIND_SHIFT,
     Flag,
     Frame,
     Kind,
-    Lead,
     Operation,
     Peer,
+    RouteFlag,
     Type,
     end_of,
     pack_peers,
 )
 from ssi.node.porter.program import Program, close_all
-from ssi.node.state.objects import Home
-from ssi.node.state.state import State
 
 LOST = Frame(Type.ANSWER, result=-errno.EIO)
 """The answer to a call that was pending when the porter was killed."""
@@ -59,7 +59,7 @@ class Porter:
         self._cluster = cluster
         self._ics = ics
         self._program = Program()
-        self._program.on_packet = self._hear
+        self._program.on_packet = self._on_packet
         self._program.on_lost = self._lose
         self._asked: dict[tuple[int, ...], asyncio.Future[Frame]] = {}
         """The calls that the porter has not answered yet."""
@@ -67,9 +67,9 @@ class Porter:
         self._channel = -1
         self._has_channel = False
         self._listener = -1
-        self._leads: dict[int, Frame] = {}
-        self._all_told: dict[Kind, Frame] = {}
-        """The kinds for which ssid has announced every handle that leads to an object."""
+        self._routes: dict[int, Frame] = {}
+        self._all_routed: dict[Kind, Frame] = {}
+        """The kinds for which ssid has announced every handle that has an object."""
         self._ghosts: dict[str, int] = {}
         """The PIDs of ghosts by key; 0 for a ghost that has not started yet."""
         self._lost_ghosts: set[str] = set()
@@ -92,35 +92,35 @@ class Porter:
         """Called with each process that begins to use SEM_UNDO on other nodes."""
         self.on_removal: dict[Kind, Callable[[Frame], None]] = {}
         """Called with each removal of a local object; the removal is pending until `clear`."""
-        self.on_lost: Callable[[], None] = lambda: None
+        self.on_lost: list[Callable[[], None]] = []
         """Called when the porter was killed: the kernel repeats the unanswered requests."""
 
     async def run(self) -> None:
         """Keep the porter running and connected, until cancelled."""
         await self._ics.wait_key()
         await self._cluster.wait_known()
-        self._cluster.on_change.append(self._hear_changes)
+        self._cluster.on_change.append(self._on_change)
         await self._program.run()
 
-    async def wait_told(self) -> None:
+    async def wait_ready(self) -> None:
         """Wait until the porter has reported all its ends."""
-        await self._program.wait_told()
+        await self._program.wait_ready()
 
-    async def follow_objects(self, hear: OnChange) -> None:
-        """Call `hear` with the current state, and on each change of the objects or the view."""
+    async def follow_objects(self, callback: OnChange) -> None:
+        """Call `callback` with the current state, and on each change of the objects or the view."""
 
-        def hear_change(before: State, now: State) -> None:
+        def on_change(before: State, now: State) -> None:
             if before.objects is not now.objects or before.view is not now.view:
-                hear(before, now)
+                callback(before, now)
 
-        await self.wait_told()
-        hear(State(), await self._cluster.wait_known())
-        self._cluster.on_change.append(hear_change)
+        await self.wait_ready()
+        callback(State(), await self._cluster.wait_known())
+        self._cluster.on_change.append(on_change)
 
     @property
-    def is_told(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether the porter has reported all its ends."""
-        return self._program.is_told
+        return self._program.is_ready
 
     def home(self, node: int) -> Home:
         """Return a node in its current boot."""
@@ -133,13 +133,12 @@ class Porter:
 
     # -- peers -----------------------------------------------------------------------------------
 
-    def _hear_changes(self, before: State, now: State) -> None:
-        if before.view is not now.view and self.is_told:
-            self._tell_peers()
+    def _on_change(self, before: State, now: State) -> None:
+        if before.view is not now.view and self.is_ready:
+            self._send_peers()
 
-    def _tell_peers(self) -> None:
-        state, node, life = self._cluster.known, self._cluster.node, self._cluster.boot
-        assert state
+    def _send_peers(self) -> None:
+        state, node, life = self._cluster.latest, self._cluster.node, self._cluster.boot
         lives = {one: state.view.boot_of(one) for one in state.view.alive} | {node: life}
         peers = [
             Peer(
@@ -155,7 +154,7 @@ class Porter:
     def give_channel(self, fd: int) -> None:
         """Give the porter `fd`, the channel for the requests of /dev/ssi."""
         self._channel = fd
-        if self.is_told:
+        if self.is_ready:
             self._send_channel()
 
     def _send_channel(self) -> None:
@@ -167,7 +166,7 @@ class Porter:
     def give_listener(self, fd: int) -> None:
         """Give the porter `fd`, the listener for the system calls that the kernel holds."""
         self._listener = fd
-        if self.is_told:
+        if self.is_ready:
             self._send_listener()
 
     def _send_listener(self) -> None:
@@ -175,35 +174,39 @@ class Porter:
             self._program.send(Frame(Type.LISTENER).pack(), [os.dup(self._listener)])
 
     def end_syscall(self, number: int) -> None:
-        """Tell the porter that ssid has answered a system call."""
+        """Notify the porter that ssid has answered a system call."""
         self._send(Frame(Type.JUDGED, id=number))
 
     def clear(self, removal: Frame) -> None:
-        """Tell the porter that all other nodes have forgotten a removed object."""
+        """Notify the porter that all other nodes have forgotten a removed object."""
         self._send(Frame(Type.CLEARED, removal.kind, end=removal.end))
 
     def reply(self, unique: int, packet: bytes) -> None:
         """Answer a request of the kernel."""
         self._send(Frame(Type.REPLY, id=unique, data=packet))
 
-    def lead(self, handle: int, owner: int, end: int, flags: int = 0) -> None:
-        """Point a handle of /dev/ssi at the object `end` of a node; `flags` are a Lead's."""
-        self._leads[handle] = frame = Frame(Type.LEAD, id=handle, owner=owner, end=end, flags=flags)
-        if self.is_told:
+    def route(self, handle: int, owner: int, end: int, flags: int = 0) -> None:
+        """Point a handle of /dev/ssi at the object `end` of a node; `flags` are a RouteFlag's."""
+        self._routes[handle] = frame = Frame(
+            Type.ROUTE, id=handle, owner=owner, end=end, flags=flags
+        )
+        if self.is_ready:
             self._send(frame)
 
-    def lead_nowhere(self, handle: int) -> None:
+    def remove_route(self, handle: int) -> None:
         """Forget a closed handle."""
-        if self._leads.pop(handle, None) and self.is_told:
-            self._send(Frame(Type.LEAD, id=handle))
+        if self._routes.pop(handle, None) and self.is_ready:
+            self._send(Frame(Type.ROUTE, id=handle))
 
-    def end_leads(self, kind: Kind) -> None:
+    def end_routes(self, kind: Kind) -> None:
         """Make the porter forget the handles of a kind that this ssid has not announced."""
-        self._all_told[kind] = frame = Frame(Type.LEAD, id=kind << KIND_SHIFT, flags=Lead.ALL)
-        if self.is_told:
+        self._all_routed[kind] = frame = Frame(
+            Type.ROUTE, id=kind << KIND_SHIFT, flags=RouteFlag.ALL
+        )
+        if self.is_ready:
             self._send(frame)
 
-    def tell_ghost(self, key: str, pid: int, kept: Collection[int] = ()) -> None:
+    def share_ghost(self, key: str, pid: int, kept: Collection[int] = ()) -> None:
         """Let other nodes use the descriptors of the ghost `pid`; 0 if not started yet.
 
         With `kept` the porter closes the other descriptors.
@@ -211,7 +214,7 @@ class Porter:
         if self._ghosts.get(key) == pid and not kept:
             return
         self._ghosts[key] = pid
-        if self.is_told:
+        if self.is_ready:
             data = b"".join(fd.to_bytes(4, "little") for fd in kept)
             self._send_ghost(key, Operation.OPEN, pid, data)
 
@@ -223,7 +226,7 @@ class Porter:
 
     def close_descriptor(self, key: str, fd: int) -> None:
         """Close the porter's duplicate of a ghost's descriptor that is no longer used."""
-        if self.is_told:
+        if self.is_ready:
             end = end_of(key, fd)
             self._send(Frame(Type.CALL, Kind.FILE, Operation.CLOSE, id=self._next(), end=end))
 
@@ -231,7 +234,7 @@ class Porter:
         """Close the porter's duplicates of all descriptors of a ghost."""
         if self._ghosts.pop(key, None) is None:
             return
-        if self.is_told:
+        if self.is_ready:
             self._send_ghost(key, Operation.CLOSE)
         else:
             self._lost_ghosts.add(key)
@@ -277,7 +280,7 @@ class Porter:
 
     async def _ask(self, call: Frame, fds: Sequence[int] = ()) -> Frame:
         try:
-            await self.wait_told()
+            await self.wait_ready()
         except asyncio.CancelledError:
             close_all(fds)
             raise
@@ -315,7 +318,7 @@ class Porter:
 
     # -- frames from the porter ------------------------------------------------------------------
 
-    def _hear(self, packet: bytes, fds: Sequence[int]) -> None:
+    def _on_packet(self, packet: bytes, fds: Sequence[int]) -> None:
         frame = Frame.unpack(packet)
         if frame.type == Type.HELD:
             end = End(frame.kind, frame.owner, frame.end, frame.data)
@@ -337,21 +340,21 @@ class Porter:
             case Type.GONE:
                 if closed := self.ends.pop((frame.kind, frame.end), None):
                     self.on_close[frame.kind](closed)
-            case Type.TOLD:
+            case Type.LISTED:
                 self._has_channel = bool(frame.value)
-                self._begin()
+                self._on_ready()
 
-    def _begin(self) -> None:
+    def _on_ready(self) -> None:
         """Send a newly connected porter all the state that an earlier porter knew."""
-        self._tell_peers()
-        for frame in (*self._leads.values(), *self._all_told.values()):
+        self._send_peers()
+        for frame in (*self._routes.values(), *self._all_routed.values()):
             self._send(frame)
         for key, pid in self._ghosts.items():
             self._send_ghost(key, Operation.OPEN, pid)
         while self._lost_ghosts:
             self._send_ghost(self._lost_ghosts.pop(), Operation.CLOSE)
         self._send_channel()
-        self._program.tell()
+        self._program.set_ready()
         self._send_listener()
 
     def _lose(self) -> None:
@@ -361,7 +364,8 @@ class Porter:
             self.on_close[end.kind](end)
         for key in [*self._asked]:
             self._answer(key, LOST)
-        self.on_lost()
+        for callback in self.on_lost:
+            callback()
 
 
 def _key_of(frame: Frame) -> tuple[int, ...]:

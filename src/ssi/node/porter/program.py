@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import contextlib
 import logging
 import os
 import socket
@@ -13,10 +12,10 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from ssi.common.changes import Changes
+from ssi.node.base.processes import reap, start_process
+from ssi.node.base.waiting import wait_until
 from ssi.node.porter.frames import MOST_DATA, SIZE
-from ssi.node.processes import start_process
-from ssi.node.root import SYSROOT, USERLAND
-from ssi.node.waiting import wait_until
+from ssi.node.userland.root import SYSROOT, USERLAND
 
 logger = logging.getLogger(__name__)
 
@@ -33,7 +32,8 @@ class Program:
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
         self._started: int | None = None
-        self._told = False
+        self.is_ready = False
+        """Whether the porter has reported all its ends."""
         self._changes = Changes()
         self._queue: collections.deque[tuple[bytes, Sequence[int]]] = collections.deque()
         self.on_packet: Callable[[bytes, Sequence[int]], None] = lambda _packet, fds: close_all(fds)
@@ -53,9 +53,10 @@ class Program:
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
         path = os.fspath(SOCKET)
         if connection.connect_ex(path):
-            self._reap()
+            if self._started:
+                reap(self._started)
             self._started = start_process([str(PROGRAM), path, str(SYSROOT), str(USERLAND)])
-            if not await wait_until(lambda: not connection.connect_ex(path), within_s=CONNECT_S):
+            if not await wait_until(lambda: not connection.connect_ex(path), timeout_s=CONNECT_S):
                 logger.error("%s does not answer: see /run/ssi/daemons.log", PROGRAM)
                 connection.close()
                 return
@@ -63,25 +64,14 @@ class Program:
         self._socket = connection
         asyncio.get_running_loop().add_reader(connection, self._read)
 
-    def _reap(self) -> None:
-        """Reap a dead porter that this ssid started."""
-        if self._started:
-            with contextlib.suppress(ChildProcessError):
-                os.waitpid(self._started, os.WNOHANG)
-
-    @property
-    def is_told(self) -> bool:
-        """Whether the porter has reported all its ends."""
-        return self._told
-
-    async def wait_told(self) -> None:
+    async def wait_ready(self) -> None:
         """Wait until the porter has reported all its ends."""
-        await self._changes.wait_for(lambda: self._told)
+        await self._changes.wait_for(lambda: self.is_ready)
 
-    def tell(self) -> None:
+    def set_ready(self) -> None:
         """Record that the porter has reported all its ends."""
-        self._told = True
-        self._changes.tell()
+        self.is_ready = True
+        self._changes.notify()
 
     def send(self, packet: bytes, fds: Sequence[int] = ()) -> None:
         """Queue a packet; close the descriptors once the packet is sent."""
@@ -129,12 +119,12 @@ class Program:
         asyncio.get_running_loop().remove_reader(self._socket)
         asyncio.get_running_loop().remove_writer(self._socket)
         self._socket.close()
-        self._socket, self._told = None, False
+        self._socket, self.is_ready = None, False
         for _, fds in self._queue:
             close_all(fds)
         self._queue.clear()
         self.on_lost()
-        self._changes.tell()
+        self._changes.notify()
 
 
 def close_all(fds: Iterable[int]) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 from ssi.common.errors import ProtocolError
 from ssi.node.porter.frames import Kind
 
-FOLDER = Path("/run/ssi/objects")
+DIRECTORY = Path("/run/ssi/objects")
 
 _HEAD = struct.Struct("=QQII")
 _OWNER = struct.Struct("=I")
@@ -46,13 +46,13 @@ class Snapshot:
 class Snapshots:
     """This node's snapshots of one kind of object."""
 
-    def __init__(self, kind: Kind, folder: Path = FOLDER) -> None:
+    def __init__(self, kind: Kind, directory: Path = DIRECTORY) -> None:
         self._kind = kind
-        self._folder = folder
-        folder.mkdir(mode=0o700, exist_ok=True)
+        self._directory = directory
+        directory.mkdir(mode=0o700, exist_ok=True)
 
     def _path(self, number: int) -> Path:
-        return self._folder / f"{int(self._kind)}-{number:016x}"
+        return self._directory / f"{int(self._kind)}-{number:016x}"
 
     def find(self, number: int) -> Snapshot | None:
         """Return an object's snapshot."""
@@ -67,7 +67,7 @@ class Snapshots:
 
     def list_of(self, owner: int) -> list[Snapshot]:
         """Return the snapshots that came from one boot of a node."""
-        paths = self._folder.glob(f"{int(self._kind)}-{'[0-9a-f]' * 16}")
+        paths = self._directory.glob(f"{int(self._kind)}-{'[0-9a-f]' * 16}")
         found = [self._read(path) for path in paths]
         return sorted(
             (one for one in found if one and one.owner == owner), key=lambda one: one.object
@@ -79,11 +79,11 @@ class Snapshots:
 
     def list_copied(self) -> list[int]:
         """Return the objects of this node that other nodes may know."""
-        paths = self._folder.glob(f"{int(self._kind)}-*.copied")
+        paths = self._directory.glob(f"{int(self._kind)}-*.copied")
         return sorted(int(path.stem.partition("-")[2], 16) for path in paths)
 
     def take_copied(self, number: int) -> bool:
-        """Tell whether other nodes may have a snapshot of a removed object; clear that mark."""
+        """Return whether other nodes may have a snapshot of a removed object; clear that mark."""
         path = self._path(number).with_suffix(".copied")
         copied = path.exists()
         path.unlink(missing_ok=True)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Limits, scheduling and processor affinity of foreign processes.
+"""Limits, scheduling and CPU affinity of foreign processes.
 
 The ssid of the process's node makes the call with the caller's bytes. That ssid first refuses any
 call that the kernel would refuse the caller.
@@ -15,18 +15,16 @@ import os
 import resource
 import struct
 from collections.abc import Callable, Mapping
-from typing import Annotated
 
-from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message
-from ssi.node.ics.answering import Call
-from ssi.node.ics.ics import Ics
-from ssi.node.libc import syscall
-from ssi.node.process.caller import Caller, Pid, read_caller, read_memory
+from ssi.common.wire import Word
+from ssi.node.base.caller import Caller, read_caller, read_memory
+from ssi.node.base.libc import syscall
+from ssi.node.base.smallfiles import read_record
+from ssi.node.cluster.ics.ics import Ics
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.listener import GO_ON, HeldCall, Verdict, as_int
-from ssi.node.smallfiles import read_record
+from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.listener import CONTINUE, HeldCall, Verdict, as_int
 
 LIMITS = 16
 """RLIM_NLIMITS, which Python does not tell."""
@@ -35,7 +33,7 @@ PAGE = 4096
 
 MAX_BYTES = PAGE + 8
 """The most bytes used of a buffer whose size the caller gives. The kernel refuses attributes of
-this size, and has no processor set so large."""
+this size, and has no CPU set so large."""
 
 _PRIORITY = struct.Struct("=i")
 _LIMIT = struct.Struct("=QQ")
@@ -91,9 +89,9 @@ class Layout:
         return call.arguments[self.arguments.index(role)] if role in self.arguments else 0
 
     def fits(self, call: HeldCall) -> bool:
-        """Tell whether the arguments of `call` have the required values."""
+        """Return whether the arguments of `call` have the required values."""
         pairs = zip(self.arguments, call.arguments, strict=False)
-        return all(isinstance(what, Role) or as_int(said) == what for what, said in pairs)
+        return all(isinstance(what, Role) or as_int(value) == what for what, value in pairs)
 
 
 LAYOUTS: Mapping[str, Layout] = {
@@ -113,27 +111,22 @@ LAYOUTS: Mapping[str, Layout] = {
 _NAMES = {layout.number: name for name, layout in LAYOUTS.items()}
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Attempt:
+class Attempt(Inquiry, kind="attribute"):
     """A caller's system call on a process of this node."""
 
     name: str
-    pid: Pid
-    value: Annotated[int, range(2**32)]
+    value: Word
     given: bytes
     """Empty: the caller gave no address."""
     takes: bool
     caller: Caller
-    flags: Annotated[int, range(2**32)] = 0
+    flags: Word = 0
 
-
-def load_attempt(message: Message) -> Attempt:
-    """Return the attempt that a message is, or raise ProtocolError."""
-    wire.get_word(message, "name", list(LAYOUTS))
-    attempt = wire.load(Attempt, message)
-    if len(attempt.given) not in {0, LAYOUTS[attempt.name].size_for(attempt.value)}:
-        raise ProtocolError(f"{attempt.name} with {len(attempt.given)} bytes")
-    return attempt
+    def __post_init__(self) -> None:
+        """Raise ProtocolError if there is no such call."""
+        layout = LAYOUTS.get(self.name)
+        if layout is None or len(self.given) not in {0, layout.size_for(self.value)}:
+            raise ProtocolError(f"{self.name!r:.60} with {len(self.given)} bytes")
 
 
 class Attributes:
@@ -143,7 +136,7 @@ class Attributes:
         self._foreign = foreign
         for layout in LAYOUTS.values():
             foreign.judges[layout.number] = self._judge
-        ics.serve("attribute", foreign.pass_on(self._answer))
+        ics.serve(Attempt.answered_by(foreign.pass_on(self._answer)))
 
     async def _judge(self, call: HeldCall) -> Verdict:
         name = _NAMES[call.number]
@@ -151,7 +144,7 @@ class Attributes:
         pid = as_int(layout.read(call, Role.PID))
         # The kernel gives its own error for a negative PID.
         if pid < 0 or not layout.fits(call) or self._foreign.is_here(call, pid):
-            return GO_ON
+            return CONTINUE
         value, flags = (layout.read(call, role) % 2**32 for role in (Role.VALUE, Role.FLAGS))
         source, target = (layout.read(call, role) for role in (Role.GIVEN, Role.TAKEN))
         given: bytes | None = b""
@@ -160,27 +153,23 @@ class Attributes:
         elif source:
             given = read_memory(call.thread, source, layout.size_for(value))
         if given is None:
-            return GO_ON
-        attempt = Attempt(name, pid, value, given, bool(target), read_caller(call.thread), flags)
-        answer = await self._foreign.ask_where(pid, "attribute", dataclasses.asdict(attempt))
-        error = wire.get_int(answer, "error", 0, 4095)
-        if error:
-            return Verdict(error=error)
-        taken = wire.get_bytes(answer, "taken")[: layout.size_for(value)]
-        return Verdict(
-            wire.get_int(answer, "result", 0, 2**31), written=(target, taken) if target else None
-        )
+            return CONTINUE
+        attempt = Attempt(pid, name, value, given, bool(target), read_caller(call.thread), flags)
+        reply = await self._foreign.ask_where(attempt)
+        if reply.error:
+            return Verdict(error=reply.error)
+        taken = reply.data[: layout.size_for(value)]
+        return Verdict(reply.result, written=(target, taken) if target else None)
 
-    async def _answer(self, call: Call) -> Message:
-        attempt = load_attempt(call.body)
+    async def _answer(self, attempt: Attempt) -> Reply:
         try:
             check(attempt)
             result, taken = _make(attempt)
         except ProcessLookupError:
-            return {"result": 0, "error": errno.ESRCH, "taken": ""}
+            return NOBODY
         except OSError as error:
-            return {"result": 0, "error": error.errno or errno.EIO, "taken": ""}
-        return {"result": result, "error": 0, "taken": wire.put_bytes(taken)}
+            return Reply(error.errno or errno.EIO)
+        return Reply(result=result, data=taken)
 
 
 def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
@@ -205,11 +194,11 @@ def _make(attempt: Attempt) -> tuple[int, bytes]:
     taken = ctypes.create_string_buffer(size) if attempt.takes and size else None
     # The caller's buffer may be longer than the part that ssid uses.
     is_size = not layout.size and {Role.GIVEN, Role.TAKEN} & set(layout.arguments)
-    said: Mapping[Role, object] = {
+    values: Mapping[Role, object] = {
         Role.PID: attempt.pid, Role.GIVEN: attempt.given or None, Role.TAKEN: taken,
         Role.VALUE: size if is_size else attempt.value, Role.FLAGS: attempt.flags,
     }  # fmt: skip
-    arguments = [said[what] if isinstance(what, Role) else what for what in layout.arguments]
+    arguments = [values[what] if isinstance(what, Role) else what for what in layout.arguments]
     result = syscall(layout.number, *arguments)
     # sched_getaffinity returns the length written; the other calls fill the whole buffer.
     return result, taken.raw[: result or None] if taken else b""
@@ -219,7 +208,7 @@ def _make(attempt: Attempt) -> tuple[int, bytes]:
 
 
 def owns(caller: Caller, target: Caller, capabilities: int) -> bool:
-    """Tell whether `caller` may change where and how `target` runs, which has those capabilities.
+    """Return whether `caller` may change where and how `target` runs, which has those capabilities.
 
     A caller other than root counts as having no capabilities, and cannot change a target with any.
     """
@@ -228,18 +217,18 @@ def owns(caller: Caller, target: Caller, capabilities: int) -> bool:
 
 
 def may_limit(caller: Caller, target: Caller) -> bool:
-    """Tell whether `caller` may see and change limits of `target`."""
+    """Return whether `caller` may see and change limits of `target`."""
     same = set(target.uids) == {caller.uids[0]} and set(target.gids) == {caller.gids[0]}
     return same or caller.uids[1] == 0
 
 
 def raises_hard(old: tuple[int, int], new: tuple[int, int]) -> bool:
-    """Tell whether `new` limits (soft, hard) raise the hard one; -1 is without end."""
+    """Return whether `new` limits (soft, hard) raise the hard one; -1 is without end."""
     return old[1] != -1 and (new[1] == -1 or new[1] > old[1])
 
 
 def may_schedule(was: int, policy: int, *, is_owner: bool) -> bool:
-    """Tell whether a caller other than root may change a process's policy from `was`.
+    """Return whether a caller other than root may change a process's policy from `was`.
 
     Only root may set a realtime policy, as in the kernel where no limit says otherwise. Only root
     may lift SCHED_IDLE or SCHED_RESET_ON_FORK.
@@ -251,7 +240,7 @@ def may_schedule(was: int, policy: int, *, is_owner: bool) -> bool:
 
 
 def is_policy(policy: int, priority: int) -> bool:
-    """Tell whether the kernel knows such a policy, with that priority."""
+    """Return whether the kernel knows such a policy, with that priority."""
     policy &= ~os.SCHED_RESET_ON_FORK
     if policy in _FAIR:
         return priority == 0
@@ -259,7 +248,7 @@ def is_policy(policy: int, priority: int) -> bool:
 
 
 def may_set_attributes(was: int, nice: tuple[int, int], policy: int, *, is_owner: bool) -> bool:
-    """Tell whether a caller other than root may change a process's policy and niceness.
+    """Return whether a caller other than root may change a process's policy and niceness.
 
     `nice` is the old and the new niceness.
     """
@@ -268,13 +257,13 @@ def may_set_attributes(was: int, nice: tuple[int, int], policy: int, *, is_owner
 
 
 def is_io_priority(value: int) -> bool:
-    """Tell whether the kernel knows such a priority of input and output."""
+    """Return whether the kernel knows such a priority of input and output."""
     kind, level = value >> CLASS_SHIFT & 7, value & 7
     return kind <= CLASS_IDLE and (kind != 0 or not level)
 
 
 def may_prioritise(caller: Caller, target: Caller, value: int, capabilities: int) -> bool:
-    """Tell whether `caller` may give `target` that priority of input and output."""
+    """Return whether `caller` may give `target` that priority of input and output."""
     if caller.uids[1] == 0:
         return True
     is_own = target.uids[0] in caller.uids[:2] and not capabilities
@@ -283,8 +272,9 @@ def may_prioritise(caller: Caller, target: Caller, value: int, capabilities: int
 
 def check(attempt: Attempt) -> None:
     """Raise OSError if the caller lacks permission; leave invalid calls to the kernel."""
-    if rule := _RULES.get(attempt.name):
-        rule(attempt, read_caller(attempt.pid))
+    allows = _RULES.get(attempt.name)
+    if allows and not allows(attempt, read_caller(attempt.pid)):
+        raise PermissionError(errno.EPERM, "not allowed")
 
 
 def _read_capabilities(thread: int) -> int:
@@ -293,47 +283,40 @@ def _read_capabilities(thread: int) -> int:
     return next(int(line.split()[1], 16) for line in lines if line.startswith("CapPrm:"))
 
 
-def _refuse() -> None:
-    raise PermissionError(errno.EPERM, "not allowed")
-
-
 def _refuse_unknown() -> None:
     # ssid refuses unknown values itself: the kernel may know more values, and ssid calls as root.
     raise OSError(errno.EINVAL, "unknown policy, priority or flag")
 
 
-def _check_affinity(attempt: Attempt, target: Caller) -> None:
-    if attempt.given and not owns(attempt.caller, target, _read_capabilities(attempt.pid)):
-        _refuse()
+def _allows_affinity(attempt: Attempt, target: Caller) -> bool:
+    return not attempt.given or owns(attempt.caller, target, _read_capabilities(attempt.pid))
 
 
-def _check_limit(attempt: Attempt, target: Caller) -> None:
+def _allows_limit(attempt: Attempt, target: Caller) -> bool:
     if not may_limit(attempt.caller, target):
-        _refuse()
+        return False
     if not attempt.given or attempt.caller.uids[1] == 0 or attempt.value >= LIMITS:
-        return
+        return True
     soft, hard = (_as_limit(value) for value in _LIMIT.unpack(attempt.given))
-    if raises_hard(resource.prlimit(attempt.pid, attempt.value), (soft, hard)):
-        _refuse()
+    return not raises_hard(resource.prlimit(attempt.pid, attempt.value), (soft, hard))
 
 
 def _as_limit(value: int) -> int:
     return -1 if value == 2**64 - 1 else value
 
 
-def _check_policy(attempt: Attempt, target: Caller) -> None:
+def _allows_policy(attempt: Attempt, target: Caller) -> bool:
     was = os.sched_getscheduler(attempt.pid)
     policy = was if attempt.name == "sched_setparam" else attempt.value
     if not attempt.given or not is_policy(policy, _PRIORITY.unpack(attempt.given)[0]):
-        return
+        return True
     is_owner = owns(attempt.caller, target, _read_capabilities(attempt.pid))
-    if attempt.caller.uids[1] and not may_schedule(was, policy, is_owner=is_owner):
-        _refuse()
+    return attempt.caller.uids[1] == 0 or may_schedule(was, policy, is_owner=is_owner)
 
 
-def _check_attributes(attempt: Attempt, target: Caller) -> None:
+def _allows_attributes(attempt: Attempt, target: Caller) -> bool:
     if not attempt.given or attempt.caller.uids[1] == 0:
-        return
+        return True
     pid = attempt.pid
     was, was_nice = os.sched_getscheduler(pid), os.getpriority(os.PRIO_PROCESS, pid)
     _, policy, flags, nice, priority, *_ = ATTRIBUTES.unpack(attempt.given)
@@ -344,7 +327,7 @@ def _check_attributes(attempt: Attempt, target: Caller) -> None:
     if flags & KEEP_POLICY:
         policy = was
     elif policy == DEADLINE:
-        _refuse()
+        return False
     elif policy not in _FAIR | _REALTIME:
         _refuse_unknown()
     elif flags & RESET_ON_FORK:
@@ -353,20 +336,18 @@ def _check_attributes(attempt: Attempt, target: Caller) -> None:
         _refuse_unknown()
     is_owner = owns(attempt.caller, target, _read_capabilities(pid))
     nices = (was_nice, max(-20, min(19, nice)))
-    if not may_set_attributes(was, nices, policy, is_owner=is_owner):
-        _refuse()
+    return may_set_attributes(was, nices, policy, is_owner=is_owner)
 
 
-def _check_io_priority(attempt: Attempt, target: Caller) -> None:
+def _allows_io_priority(attempt: Attempt, target: Caller) -> bool:
     if not is_io_priority(attempt.value):
         _refuse_unknown()
     capabilities = _read_capabilities(attempt.pid)
-    if not may_prioritise(attempt.caller, target, attempt.value, capabilities):
-        _refuse()
+    return may_prioritise(attempt.caller, target, attempt.value, capabilities)
 
 
-_RULES: Mapping[str, Callable[[Attempt, Caller], None]] = {
-    "sched_setparam": _check_policy, "sched_setscheduler": _check_policy,
-    "sched_setaffinity": _check_affinity, "prlimit64": _check_limit,
-    "sched_setattr": _check_attributes, "ioprio_set": _check_io_priority,
+_RULES: Mapping[str, Callable[[Attempt, Caller], bool]] = {
+    "sched_setparam": _allows_policy, "sched_setscheduler": _allows_policy,
+    "sched_setaffinity": _allows_affinity, "prlimit64": _allows_limit,
+    "sched_setattr": _allows_attributes, "ioprio_set": _allows_io_priority,
 }  # fmt: skip

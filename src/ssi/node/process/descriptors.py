@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A process's open descriptors: their description here, and their counterparts on another node.
 
-The other node opens folders and files of the root anew, and shares the positions of the files with
-this node. All other descriptors stay here: the body gets a descriptor of the remote device, whose
-operations go to the ghost's descriptor.
+The other node opens directories and files of the root anew, and shares the positions of the files
+with this node. All other descriptors stay here: the body gets a descriptor of the remote device,
+whose operations go to the ghost's descriptor.
 """
 
 from __future__ import annotations
@@ -21,11 +21,12 @@ from pathlib import Path
 from typing import Annotated
 
 from ssi.common.wire import Natural
-from ssi.node.libc import syscall
-from ssi.node.pids import origin_of
+from ssi.node.base.libc import syscall
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import list_pids
+from ssi.node.base.smallfiles import read_record
 from ssi.node.process import positions
-from ssi.node.root import SYSROOT
-from ssi.node.smallfiles import read_record
+from ssi.node.userland.root import SYSROOT
 
 MOST = 60
 """Descriptors that go along at most."""
@@ -59,7 +60,7 @@ class Descriptor:
     """The path within the root; empty for a descriptor that stays with the ghost."""
     inode: Natural = 0
     position: Annotated[int, range(positions.MOST)] = 0
-    """The number of the shared position; 0 for none, as for a folder."""
+    """The number of the shared position; 0 for none, as for a directory."""
     same_as: Annotated[int, range(-1, MAX_FD)] = -1
     """The earlier descriptor that this descriptor duplicates."""
 
@@ -74,7 +75,7 @@ class Open:
     inode: str
 
 
-def list_kept(pid: int) -> list[Open]:
+def list_inherited(pid: int) -> list[Open]:
     """Return the descriptors of `pid` that an exec leaves open; raises OSError."""
     found = []
     for fd in sorted(int(name) for name in os.listdir(f"/proc/{pid}/fd")):
@@ -111,7 +112,7 @@ class Calm:
         self._held = {_read_open("self", fd).mount: fd for fd in opened}
 
     def has_all(self, opened: Iterable[Open]) -> bool:
-        """Tell whether all these descriptors are on calm mounts."""
+        """Return whether all these descriptors are on calm mounts."""
         return all(one.mount in self._held for one in opened)
 
 
@@ -160,7 +161,7 @@ def describe_one(pid: int, fd: int, flags: int) -> Descriptor:
 
 
 def is_on_root(path: str, status: os.stat_result) -> bool:
-    """Tell whether other nodes have this file under the same name."""
+    """Return whether other nodes have this file under the same name."""
     try:
         if not status.st_nlink or status.st_dev != _device_of(SYSROOT):
             return False
@@ -178,7 +179,7 @@ def _device_of(root: Path) -> int:
 
 
 def is_same(pid: int, fd: int, other: int, theirs: int) -> bool:
-    """Tell whether two descriptors, of one or two processes, share offset and flags."""
+    """Return whether two descriptors, of one or two processes, share offset and flags."""
     return compare(pid, other, SAME_FILE, fd, theirs) == 0
 
 
@@ -213,8 +214,7 @@ def list_others(pid: int) -> Iterator[int]:
     """Yield the other PIDs of nodes' ranges, also of children that are forked meanwhile."""
     seen = {pid}
     for _ in range(_ROUNDS):
-        listed = map(int, filter(str.isdigit, os.listdir("/proc")))
-        fresh = [other for other in listed if other not in seen and origin_of(other)]
+        fresh = [other for other in list_pids() if other not in seen and origin_of(other)]
         if not fresh:
             return
         seen.update(fresh)

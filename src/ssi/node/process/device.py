@@ -12,30 +12,32 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
-import enum
 import errno
 import fcntl
 import functools
 import logging
 import os
+import socket
 import struct
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from ssi.common.errors import SsiError
-from ssi.node import faults
-from ssi.node.launcher import Launcher
-from ssi.node.libc import syscall
-from ssi.node.porter.frames import KIND_SHIFT, MOST_IO, Kind
-from ssi.node.porter.kept import kind_of
+from ssi.node.base import faults, fuse
+from ssi.node.base.fuse import DIRECT_IO, Op
+from ssi.node.base.libc import syscall
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.socketnames import SIZE as NAME_SIZE
+from ssi.node.base.socketnames import SocketName
+from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import wait_until
+from ssi.node.porter.frames import MOST_IO, Kind
+from ssi.node.porter.opened import handle_of, kind_of
 from ssi.node.porter.porter import Porter
-from ssi.node.rootfiles import read_name
-from ssi.node.socketnames import SIZE as NAME_SIZE
-from ssi.node.socketnames import SocketName
-from ssi.node.tasks import begin
-from ssi.node.waiting import wait_until
+from ssi.node.userland.launcher import Launcher
+from ssi.node.userland.rootfiles import read_name
 
 logger = logging.getLogger(__name__)
 
@@ -64,39 +66,13 @@ WHOSE = 0x80085301
 HERE = -1
 """In the place of a handle: the kernel's own pipe is to be opened."""
 
-ERESTARTSYS = 512
-"""A driver's error for an interrupted read. The kernel returns EINTR, or restarts the call."""
 
-
-class _Do(enum.IntEnum):
-    """An operation on a descriptor."""
-
-    RENAME = 12
-    UNLINK = 10
-    RMDIR = 11
-    OPEN = 14
-    ACCESS = 34
-    READ = 15
-    WRITE = 16
-    RELEASE = 18
-    TMPFILE = 51
-    INTERRUPT = 36
-    BMAP = 37
-    IOCTL = 39
-    POLL = 40
-    SYNCFS = 50
-    INIT = 4096
-
-
-NAMES = {_Do.RENAME, _Do.UNLINK, _Do.RMDIR, _Do.TMPFILE, _Do.SYNCFS}
+NAMES = {Op.RENAME, Op.UNLINK, Op.RMDIR, Op.TMPFILE, Op.SYNCFS}
 """Operations on names of message queues; SYNCFS names an inode instead
 (image/kernel/patches/mqueue-elsewhere.patch)."""
 
-NOTIFY_POLL = 1
-RESENT = 1 << 63
 
 UNRESTRICTED_IOCTL = 1
-DIRECT_IO = 1
 STREAM = 1 << 4
 FIFO_HERE = 1 << 16
 RETRY = 4
@@ -104,11 +80,8 @@ WATCHED = 1
 
 VERSION = (7, 31)
 
-_HEAD = struct.Struct("=IIQQIIIHH")
-_REPLY = struct.Struct("=IiQ")
 _HANDLE = struct.Struct("=Q")
 _OPEN = struct.Struct("=II")
-_OPENED = struct.Struct("=QII")
 _RELEASE = struct.Struct("=QIIQ")
 _IO = struct.Struct("=QQIIQII")
 _IOCTL = struct.Struct("=QIIQII")
@@ -118,7 +91,7 @@ _WORDS = struct.Struct("=qII")
 _CONTROLLED = struct.Struct("=iIII")
 _PLACE = struct.Struct("=QQ")
 _POLL = struct.Struct("=QQII")
-_PAIR = struct.Struct("=II")
+_POLLED = struct.Struct("=II")
 _INIT = struct.Struct("=IIIIIIII40x")
 _ACCESS = struct.Struct("=II")
 
@@ -148,6 +121,17 @@ Reopen = Callable[[int], Awaitable[int | None]]
 """Returns the handle for a thread that opens the device by name; None refuses the open."""
 
 
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Request(fuse.Request):
+    """A request that the porter has passed on, and the porter's flags for it."""
+
+    about: int
+
+
+_Reply = tuple[int, bytes]
+"""A number, negative for an error, and the reply's payload."""
+
+
 class Owner(Protocol):
     """The component that serves the handles of one kind."""
 
@@ -172,33 +156,31 @@ class Owner(Protocol):
         """Record that one descriptor of this handle is closed."""
 
 
-class FifoOwner(Protocol):
-    """The component that opens FIFOs of the root (image/kernel/patches/cuse-fifos.patch)."""
+class Opener(Protocol):
+    """A component that opens objects of other nodes."""
 
     async def cancel(self, wanted: Wanted) -> None:
-        """Interrupt a pending open of a FIFO."""
-
-    async def open(self, number: int, name: str, flags: int) -> int:
-        """Return a handle, or HERE; raises OSError."""
+        """Interrupt a pending request."""
 
     async def close(self, handle: int) -> None:
         """Close the handle after the close of its last descriptor."""
+
+
+class FifoOwner(Opener, Protocol):
+    """The component that opens FIFOs of the root (image/kernel/patches/cuse-foreign.patch)."""
+
+    async def open(self, number: int, name: str, flags: int) -> int:
+        """Return a handle, or HERE; raises OSError."""
 
     def end_pipe(self, number: int, name: str, opens: int) -> None:
         """Record that the kernel has freed a pipe that served `opens` opens."""
 
 
-class DeviceOwner(Protocol):
-    """The component that opens foreign devices (image/kernel/patches/fuse-foreign.patch)."""
+class DeviceOwner(Opener, Protocol):
+    """The component that opens foreign devices (image/kernel/patches/cuse-foreign.patch)."""
 
     async def open(self, wanted: Wanted, place: int, flags: int) -> tuple[int, bool]:
         """Return a handle, and whether the device has no offsets; raises OSError."""
-
-    async def cancel(self, wanted: Wanted) -> None:
-        """Interrupt a pending open of a device."""
-
-    async def close(self, handle: int) -> None:
-        """Close the handle after the close of its last descriptor."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -209,7 +191,7 @@ class QueueAnswer:
     about: bytes = bytes(16)
 
 
-class QueueOwner(Protocol):
+class QueueOwner(Opener, Protocol):
     """The component that serves message queues that this kernel does not have."""
 
     async def open(self, wanted: Wanted, name: bytes, flags: int) -> QueueAnswer:
@@ -221,7 +203,7 @@ class QueueOwner(Protocol):
     async def end_name(self, name: bytes) -> None:
         """Record that a queue of this kernel has been removed."""
 
-    async def tell_change(self, inode: int) -> None:
+    async def replicate_change(self, inode: int) -> None:
         """Return when other nodes know the current state of a queue of this kernel."""
 
     async def unlink(self, wanted: Wanted, name: bytes) -> None:
@@ -229,12 +211,6 @@ class QueueOwner(Protocol):
 
     async def notify(self, wanted: Wanted, event: bytes | None) -> int:
         """Have the caller notified of the next message, or (None) no longer; return the result."""
-
-    async def cancel(self, wanted: Wanted) -> None:
-        """Interrupt a pending request."""
-
-    async def close(self, handle: int) -> None:
-        """Close the handle after the close of its last descriptor."""
 
     async def settle(self, number: int) -> None:
         """Record that the kernel has the answer to a request."""
@@ -273,15 +249,21 @@ def get_descriptor(process: int, fd: int) -> int:
 @contextlib.contextmanager
 def duplicated(pid: int, fd: int) -> Iterator[int]:
     """Yield a duplicate of a descriptor of process `pid`; raises OSError."""
-    process = os.pidfd_open(pid)
-    try:
+    with closing_fd(os.pidfd_open(pid)) as process:
         mine = get_descriptor(process, fd)
-    finally:
-        os.close(process)
-    try:
+    with closing_fd(mine):
         yield mine
-    finally:
-        os.close(mine)
+
+
+@contextlib.contextmanager
+def duplicated_socket(pid: int, fd: int) -> Iterator[socket.socket]:
+    """Yield a duplicate of a socket of process `pid`; raises OSError."""
+    with duplicated(pid, fd) as mine:
+        one = socket.socket(fileno=mine)
+        try:
+            yield one
+        finally:
+            one.detach()
 
 
 IsRunElsewhere = Callable[[str], Awaitable[bool]]
@@ -289,15 +271,24 @@ IsRunElsewhere = Callable[[str], Awaitable[bool]]
 have for the file. image/kernel/patches/exec-elsewhere.patch"""
 
 
+async def _describe(_: _Request) -> _Reply:
+    return 0, _INIT.pack(*VERSION, 0, UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0) + SERVES
+
+
+def _pack_opened(handle: int) -> bytes:
+    """Return the reply to the open of a FIFO or a queue, which may be HERE."""
+    return fuse.pack_open(0, FIFO_HERE) if handle == HERE else fuse.pack_open(handle, DIRECT_IO)
+
+
 class Device:
     """The device of this node."""
 
     def __init__(self, porter: Porter) -> None:
         self.porter = porter
-        porter.on_request = self._hear
-        porter.on_lost = self._lose_porter
+        porter.on_request = self._on_frame
+        porter.on_lost.append(self._lose_porter)
         self.owners: dict[Kind, Owner] = {}
-        self._openers: dict[Kind, Owner | FifoOwner | DeviceOwner | QueueOwner] = {}
+        self._openers: dict[Kind, Opener] = {}
         self.on_answered: list[Callable[[int], Awaitable[None]]] = []
         """Callbacks for when the kernel has a request's answer, and will not repeat the request."""
         self._reopen: Reopen | None = None
@@ -306,8 +297,6 @@ class Device:
         self._find_socket: FindSocket | None = None
         self._queues: QueueOwner | None = None
         self._is_run_elsewhere: IsRunElsewhere | None = None
-        self._about: dict[int, int] = {}
-        """The porter's flags for each request."""
         self._finding: dict[int, Sought] = {}
         self._fd = -1
         self._opening: dict[int, int] = {}
@@ -315,11 +304,17 @@ class Device:
         self._under_way: dict[int, Wanted] = {}
         self._polled: dict[int, set[int]] = {}
         """The kernel's poll handles that wait for events, by handle."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._early: collections.deque[tuple[bytes, int]] = collections.deque()
         """Requests that the daemon before this one has left."""
         self._is_ready = False
         """All owners are known, and no request waits in `_early`."""
+        self._handlers: dict[int, Callable[[_Request], Awaitable[_Reply]]] = {
+            Op.CUSE_INIT: _describe, Op.OPEN: self._open, Op.RELEASE: self._release,
+            Op.READ: self._transfer, Op.WRITE: self._transfer, Op.IOCTL: self._control,
+            Op.POLL: self._poll, Op.ACCESS: self._check_program, Op.BMAP: self._serve_socket,
+            **dict.fromkeys(NAMES, self._serve_name),
+        }  # fmt: skip
 
     async def start(self, launcher: Launcher, reopen: Reopen) -> None:
         """Create the device, or take over the previous ssid's; all owners must be registered."""
@@ -335,7 +330,7 @@ class Device:
             await asyncio.sleep(0)
         self._is_ready = True
         self.porter.give_channel(fd)
-        if not await wait_until(Path(PATH).exists, within_s=MADE_S):
+        if not await wait_until(Path(PATH).exists, timeout_s=MADE_S):
             raise SsiError(f"there is no {PATH}")
         self._wake_all()
         # ssid checks permission at each open.
@@ -403,202 +398,136 @@ class Device:
 
         return await asyncio.get_running_loop().run_in_executor(None, find_it)
 
-    def _hear(self, packet: bytes, value: int) -> None:
+    def _on_frame(self, packet: bytes, value: int) -> None:
         if self._is_ready:
             self._take(packet, value)
         else:
             self._early.append((packet, value))
 
-    def _take(self, packet: bytes, value: int) -> None:
-        _, operation, unique, node, _, _, thread, _, _ = _HEAD.unpack_from(packet)
-        body = packet[_HEAD.size :]
-        if operation == _Do.INTERRUPT:
-            self._interrupt(*_HANDLE.unpack_from(body))
-            return
-        if value:
-            self._about[unique] = value
-        serving = self._choose(operation, unique, node, thread, body)
-        task = begin(self._attend(operation, unique, serving))
-        if not task.done():
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+    def _take(self, packet: bytes, about: int) -> None:
+        _, op, unique, node, uid, _, thread, _, _ = fuse.HEAD.unpack_from(packet)
+        request = _Request(unique, op, node, uid, thread, packet[fuse.HEAD.size :], about)
+        if op == Op.INTERRUPT:
+            self._interrupt(request.interrupted)
+        else:
+            self._tasks.start(self._attend(request))
 
     def _lose_porter(self) -> None:
         """Drop the pending requests: the kernel repeats them to the next porter."""
         self._early.clear()
-        for task in self._tasks:
-            task.cancel()
-
-    def _choose(
-        self, operation: int, unique: int, node: int, thread: int, body: bytes
-    ) -> Coroutine[Any, Any, tuple[int, bytes]]:
-        if operation == _Do.BMAP:
-            return self._serve_socket(unique, node, thread, body)
-        if operation in NAMES:
-            return self._serve_name(operation, unique, thread, body)
-        if operation == _Do.OPEN and node and len(body) == _OPEN.size:
-            return self._open_foreign(unique, node, thread, body)
-        if operation == _Do.RELEASE:
-            closes = {Kind.QUEUE: self._close_queue, Kind.DEVICE: self._close_foreign}
-            if close := closes.get(kind_of(*_HANDLE.unpack_from(body))):
-                return close(body)
-        if node and operation in {_Do.OPEN, _Do.RELEASE}:
-            return self._serve_fifo(operation, unique, body)
-        return self._serve(operation, unique, thread, body)
+        self._tasks.cancel()
 
     def _interrupt(self, unique: int) -> None:
         if sought := self._finding.get(unique):
             sought.interrupted.set()
         if wanted := self._under_way.get(unique):
-            cancelling = self._find_canceller(wanted.handle).cancel(wanted)
-            task = asyncio.get_running_loop().create_task(cancelling)
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            kind = kind_of(wanted.handle)
+            self._tasks.spawn((self._openers.get(kind) or self.owners[kind]).cancel(wanted))
 
-    def _answer(self, unique: int, data: bytes = b"", error: int = 0) -> None:
-        packet = _REPLY.pack(_REPLY.size + len(data), -error, unique) + data
-        self.porter.reply(unique, packet)
-
-    async def _attend(
-        self, operation: int, unique: int, serving: Coroutine[Any, Any, tuple[int, bytes]]
-    ) -> None:
+    async def _attend(self, request: _Request) -> None:
+        handler, unique = self._handlers.get(request.op), request.unique
         try:
-            value, data = await serving
+            value, data = await handler(request) if handler else (-errno.ENOSYS, b"")
         except OSError as error:
             value, data = -(error.errno or errno.EIO), b""
         except Exception:
-            logger.exception("%s: operation %d", PATH, operation)
+            logger.exception("%s: operation %d", PATH, request.op)
             value, data = -errno.EIO, b""
         finally:
             self._under_way.pop(unique, None)
-            self._about.pop(unique, None)
         # The kernel restarts a read or write that a signal interrupted, or returns EINTR.
         if value == -errno.EINTR:
-            value = -ERESTARTSYS
-        self._answer(unique, b"" if value < 0 else data, max(0, -value))
+            value = -fuse.ERESTARTSYS
+        self.porter.reply(
+            unique, fuse.pack_reply(unique, b"" if value < 0 else data, max(0, -value))
+        )
         for tell in self.on_answered:
-            await tell(unique & ~RESENT)
+            await tell(request.number)
 
-    async def _serve(
-        self, operation: int, unique: int, thread: int, body: bytes
-    ) -> tuple[int, bytes]:
-        match operation:
-            case _Do.INIT:
-                words = _INIT.pack(*VERSION, 0, UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0)
-                answer = 0, words + SERVES
-            case _Do.OPEN:
-                answer = await self._open(thread)
-            case _Do.READ | _Do.WRITE:
-                answer = await self._transfer(operation, unique, thread, body)
-            case _Do.RELEASE:
-                answer = self._release(*_HANDLE.unpack_from(body))
-            case _Do.ACCESS:
-                answer = await self._check_program(body)
-            case _Do.IOCTL:
-                answer = await self._control(unique, thread, body)
-            case _Do.POLL:
-                answer = await self._poll(unique, thread, body)
-            case _:
-                answer = -errno.ENOSYS, b""
-        return answer
+    def _want(self, request: _Request, handle: int, flags: int = 0, about: int = 0) -> Wanted:
+        """Return a request as its owner sees it; from now on an interrupt reaches the owner."""
+        wanted = Wanted(request.number, handle, request.pid, bool(flags & os.O_NONBLOCK), about)
+        self._under_way[request.unique] = wanted
+        return wanted
 
-    async def _serve_fifo(self, operation: int, unique: int, body: bytes) -> tuple[int, bytes]:
+    async def _open(self, request: _Request) -> _Reply:
+        if request.node:
+            is_device = len(request.payload) == _OPEN.size
+            return await (self._open_foreign if is_device else self._open_fifo)(request)
+        handle = self._opening.get(request.pid)
+        if handle is not None:
+            faults.hit("device-opening")
+        if handle is None and self._reopen:
+            handle = await self._reopen(request.pid)
+        if handle is None:
+            return -errno.ENXIO, b""
+        return 0, fuse.pack_open(handle, DIRECT_IO)
+
+    async def _open_fifo(self, request: _Request) -> _Reply:
         assert self._fifos
-        number = unique & ~RESENT
-        if operation == _Do.OPEN:
-            flags, _ = _OPEN.unpack_from(body)
-            none_yet = Kind.FIFO << KIND_SHIFT
-            self._under_way[unique] = Wanted(number, none_yet, 0, bool(flags & os.O_NONBLOCK))
-            handle = await self._fifos.open(number, read_name(body[_OPEN.size :]), flags)
-            if handle == HERE:
-                return 0, _OPENED.pack(0, FIFO_HERE, 0)
-            return 0, _OPENED.pack(handle, DIRECT_IO, 0)
-        handle, opens, _, _ = _RELEASE.unpack_from(body)
-        if handle:
-            self._forget_polled(handle)
-            await self._fifos.close(handle)
-        else:
-            self._fifos.end_pipe(number, read_name(body[_RELEASE.size :]), opens)
-        return 0, b""
+        flags, _ = _OPEN.unpack_from(request.payload)
+        self._want(request, handle_of(Kind.FIFO, 0), flags)
+        name = read_name(request.payload[_OPEN.size :])
+        return 0, _pack_opened(await self._fifos.open(request.number, name, flags))
 
-    async def _open_foreign(
-        self, unique: int, place: int, thread: int, body: bytes
-    ) -> tuple[int, bytes]:
+    async def _open_foreign(self, request: _Request) -> _Reply:
         assert self._foreign
-        flags, _ = _OPEN.unpack_from(body)
-        none_yet = Kind.DEVICE << KIND_SHIFT
-        wanted = Wanted(unique & ~RESENT, none_yet, thread, bool(flags & os.O_NONBLOCK))
-        self._under_way[unique] = wanted
-        handle, streams = await self._foreign.open(wanted, place, flags)
-        return 0, _OPENED.pack(handle, DIRECT_IO | (STREAM if streams else 0), 0)
+        flags, _ = _OPEN.unpack_from(request.payload)
+        wanted = self._want(request, handle_of(Kind.DEVICE, 0), flags)
+        handle, streams = await self._foreign.open(wanted, request.node, flags)
+        return 0, fuse.pack_open(handle, DIRECT_IO | (STREAM if streams else 0))
 
-    async def _close_foreign(self, body: bytes) -> tuple[int, bytes]:
-        assert self._foreign
-        handle, _, _, _ = _RELEASE.unpack_from(body)
+    async def _release(self, request: _Request) -> _Reply:
+        handle, opens, _, _ = _RELEASE.unpack_from(request.payload)
+        if request.node and not handle:
+            assert self._fifos
+            self._fifos.end_pipe(request.number, read_name(request.payload[_RELEASE.size :]), opens)
+            return 0, b""
         self._forget_polled(handle)
-        await self._foreign.close(handle)
+        if (kind := kind_of(handle)) in {Kind.QUEUE, Kind.DEVICE}:
+            await self._openers[kind].close(handle)
+        elif request.node:
+            await self._openers[Kind.FIFO].close(handle)
+        else:
+            self.owners[kind].release(handle)
         return 0, b""
 
-    async def _serve_name(
-        self, operation: int, unique: int, thread: int, body: bytes
-    ) -> tuple[int, bytes]:
+    async def _serve_name(self, request: _Request) -> _Reply:
         assert self._queues
-        none_yet = Kind.QUEUE << KIND_SHIFT
-        wanted = Wanted(unique & ~RESENT, none_yet, thread, nonblock=False)
-        self._under_way[unique] = wanted
-        name = body.removesuffix(b"\0")
-        match operation:
-            case _Do.TMPFILE:
-                flags, _ = _OPEN.unpack_from(body)
+        wanted = self._want(request, handle_of(Kind.QUEUE, 0))
+        name = request.payload.removesuffix(b"\0")
+        match request.op:
+            case Op.TMPFILE:
+                flags, _ = _OPEN.unpack_from(request.payload)
                 answer = await self._queues.open(wanted, name[_OPEN.size :], flags)
-                if answer.handle == HERE:
-                    return 0, _OPENED.pack(0, FIFO_HERE, 0) + answer.about
-                return 0, _OPENED.pack(answer.handle, DIRECT_IO, 0) + answer.about
-            case _Do.RENAME:
+                return 0, _pack_opened(answer.handle) + answer.about
+            case Op.RENAME:
                 await self._queues.end_making(name)
-            case _Do.RMDIR:
+            case Op.RMDIR:
                 await self._queues.end_name(name)
-            case _Do.SYNCFS:
-                await self._queues.tell_change(*_HANDLE.unpack(body))
+            case Op.SYNCFS:
+                await self._queues.replicate_change(*_HANDLE.unpack(request.payload))
             case _:
                 await self._queues.unlink(wanted, name)
         return 0, b""
 
-    async def _close_queue(self, body: bytes) -> tuple[int, bytes]:
-        assert self._queues
-        handle, _, _, _ = _RELEASE.unpack_from(body)
-        self._forget_polled(handle)
-        await self._queues.close(handle)
-        return 0, b""
-
-    async def _control_queue(self, unique: int, thread: int, body: bytes) -> tuple[int, bytes]:
-        assert self._queues
-        handle, _, _, wants, given, _ = _IOCTL.unpack_from(body)
-        wanted = Wanted(unique & ~RESENT, handle, thread, nonblock=False)
-        self._under_way[unique] = wanted
-        data = body[_IOCTL.size : _IOCTL.size + given]
-        result = await self._queues.notify(wanted, data[_WORDS.size :] if wants else None)
-        return min(0, result), _CONTROLLED.pack(0, 0, 0, 0)
-
-    async def _check_program(self, body: bytes) -> tuple[int, bytes]:
-        name = read_name(body[_ACCESS.size :])
+    async def _check_program(self, request: _Request) -> _Reply:
+        name = read_name(request.payload[_ACCESS.size :])
         busy = self._is_run_elsewhere and await self._is_run_elsewhere(name)
         return -errno.ETXTBSY if busy else 0, b""
 
-    async def _serve_socket(
-        self, unique: int, inode: int, thread: int, body: bytes
-    ) -> tuple[int, bytes]:
+    async def _serve_socket(self, request: _Request) -> _Reply:
         assert self._find_socket
-        flags, kind = _OPEN.unpack_from(body)
-        file, own = body[_OPEN.size : -NAME_SIZE], SocketName.unpack(body[-NAME_SIZE:])
-        sought = Sought(
-            unique & ~RESENT, thread, inode, file, kind, bool(flags & os.O_NONBLOCK), own
-        )
-        self._finding[unique] = sought
+        payload = request.payload
+        flags, kind = _OPEN.unpack_from(payload)
+        file, own = payload[_OPEN.size : -NAME_SIZE], SocketName.unpack(payload[-NAME_SIZE:])
+        nonblock = bool(flags & os.O_NONBLOCK)
+        sought = Sought(request.number, request.pid, request.node, file, kind, nonblock, own)
+        self._finding[request.unique] = sought
         try:
-            return 0, _OPENED.pack(await self._find_socket(sought), 0, 0)
+            return 0, fuse.pack_open(await self._find_socket(sought))
         finally:
-            del self._finding[unique]
+            del self._finding[request.unique]
 
     def _remember_polled(self, handle: int, kernel_handle: int) -> None:
         if kernel_handle not in (polled := self._polled.setdefault(handle, set())):
@@ -609,67 +538,43 @@ class Device:
         for kernel_handle in self._polled.pop(handle, ()):
             (POLLED / str(kernel_handle)).unlink(missing_ok=True)
 
-    def _find_canceller(self, handle: int) -> Owner | FifoOwner | DeviceOwner | QueueOwner:
-        kind = kind_of(handle)
-        return self._openers.get(kind) or self.owners[kind]
-
     def _owner_of(self, handle: int) -> Owner:
         return self.owners[kind_of(handle)]
 
-    def _release(self, handle: int) -> tuple[int, bytes]:
-        self._forget_polled(handle)
-        self._owner_of(handle).release(handle)
-        return 0, b""
-
-    async def _transfer(
-        self, operation: int, unique: int, thread: int, body: bytes
-    ) -> tuple[int, bytes]:
-        handle, _, size, _, _, flags, _ = _IO.unpack_from(body)
-        wanted = Wanted(
-            unique & ~RESENT, handle, thread, bool(flags & os.O_NONBLOCK),
-            about=self._about.get(unique, 0),
-        )  # fmt: skip
-        self._under_way[unique] = wanted
-        if operation == _Do.READ:
-            result = await self._owner_of(handle).read(wanted, size)
+    async def _transfer(self, request: _Request) -> _Reply:
+        handle, _, size, _, _, flags, _ = _IO.unpack_from(request.payload)
+        wanted, owner = self._want(request, handle, flags, request.about), self._owner_of(handle)
+        if request.op == Op.READ:
+            result = await owner.read(wanted, size)
             return result.value, result.data
-        result = await self._owner_of(handle).write(wanted, body[_IO.size : _IO.size + size])
-        return result.value, _PAIR.pack(max(0, result.value), 0)
+        result = await owner.write(wanted, request.payload[_IO.size : _IO.size + size])
+        return result.value, fuse.pack_written(max(0, result.value))
 
-    async def _poll(self, unique: int, thread: int, body: bytes) -> tuple[int, bytes]:
-        handle, kernel_handle, flags, events = _POLL.unpack_from(body)
-        wanted = Wanted(unique & ~RESENT, handle, thread, nonblock=True)
-        self._under_way[unique] = wanted
+    async def _poll(self, request: _Request) -> _Reply:
+        handle, kernel_handle, flags, events = _POLL.unpack_from(request.payload)
+        wanted = self._want(request, handle, os.O_NONBLOCK)
         notify = None
         if flags & WATCHED:
             self._remember_polled(handle, kernel_handle)
             notify = functools.partial(self._notify, kernel_handle)
         result = await self._owner_of(handle).poll(wanted, events, notify)
-        return result.value, _PAIR.pack(max(0, result.value), 0)
+        return result.value, _POLLED.pack(max(0, result.value), 0)
 
-    async def _open(self, thread: int) -> tuple[int, bytes]:
-        handle = self._opening.get(thread)
-        if handle is not None:
-            faults.hit("device-opening")
-        if handle is None and self._reopen:
-            handle = await self._reopen(thread)
-        if handle is None:
-            return -errno.ENXIO, b""
-        return 0, _OPENED.pack(handle, DIRECT_IO, 0)
-
-    async def _control(self, unique: int, thread: int, body: bytes) -> tuple[int, bytes]:
-        handle, _, command, argument, given, returned = _IOCTL.unpack_from(body)
+    async def _control(self, request: _Request) -> _Reply:
+        handle, _, command, argument, given, returned = _IOCTL.unpack_from(request.payload)
+        data = request.payload[_IOCTL.size : _IOCTL.size + given]
         if kind_of(handle) is Kind.QUEUE:
-            return await self._control_queue(unique, thread, body)
-        if command == WHOSE and Path(f"/proc/self/task/{thread}").exists():
-            return self._tell_whose(handle, argument, returned)
-        wanted = Wanted(unique & ~RESENT, handle, thread, nonblock=False)
-        self._under_way[unique] = wanted
-        data = body[_IOCTL.size : _IOCTL.size + given]
+            assert self._queues
+            event = data[_WORDS.size :] if argument else None
+            value = await self._queues.notify(self._want(request, handle), event)
+            return min(0, value), _CONTROLLED.pack(0, 0, 0, 0)
+        if command == WHOSE and Path(f"/proc/self/task/{request.pid}").exists():
+            return self._return_handle(handle, argument, returned)
+        wanted = self._want(request, handle)
         result = await self._owner_of(handle).control(wanted, command, argument, data, returned)
         return result.value, _CONTROLLED.pack(result.value, 0, 0, 0) + result.data[:returned]
 
-    def _tell_whose(self, handle: int, argument: int, returned: int) -> tuple[int, bytes]:
+    def _return_handle(self, handle: int, argument: int, returned: int) -> _Reply:
         if returned != _HANDLE.size:
             return 0, _CONTROLLED.pack(0, RETRY, 0, 1) + _PLACE.pack(argument, _HANDLE.size)
         return 0, _CONTROLLED.pack(0, 0, 0, 0) + _HANDLE.pack(handle)
@@ -677,7 +582,4 @@ class Device:
     def _notify(self, kernel_handle: int) -> None:
         """Announce events to the kernel, which then polls for them."""
         with contextlib.suppress(OSError):
-            os.write(
-                self._fd,
-                _REPLY.pack(_REPLY.size + 8, NOTIFY_POLL, 0) + _HANDLE.pack(kernel_handle),
-            )
+            os.write(self._fd, fuse.pack_notice(fuse.NOTIFY_POLL, _HANDLE.pack(kernel_handle)))

@@ -15,29 +15,29 @@ import contextlib
 import dataclasses
 import errno
 import os
+import secrets
 import signal
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from ssi.common import wire
 from ssi.common.errors import NodeLost
-from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Message, Natural
-from ssi.node.asking import Asking
-from ssi.node.ics.answering import Call
-from ssi.node.ics.ics import Ics
-from ssi.node.launcher import wait_freed
-from ssi.node.pids import origin_of
-from ssi.node.process import exits
-from ssi.node.process.caller import MAX_PID, Pid, Uid, read_caller
-from ssi.node.process.ghost import Ghost, Kind
-from ssi.node.process.ghosts import CONTINUED
+from ssi.common.wire import Natural
+from ssi.node.base.caller import Pid, Uid, read_caller
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import is_ending
+from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.process import messages
 from ssi.node.process.jobcontrol import parent_of
-from ssi.node.process.orders import Order, pack_order
-from ssi.node.process.places import Places
-from ssi.node.processes import is_ending
-from ssi.node.smallfiles import read_text, write_bytes
-from ssi.node.tasks import Tasks
+from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.lifecycle.users import Users
+from ssi.node.process.location import Locator
+from ssi.node.process.orders import is_final
+from ssi.node.userland.launcher import wait_freed
 
 REMEMBERED = 1000
 
@@ -58,22 +58,24 @@ class Child:
 class Family:
     """The ties between processes of this node and their relatives on other nodes."""
 
-    def __init__(self, asking: Asking, places: Places, ics: Ics) -> None:
-        self.asking = asking
-        self.places = places
-        self._ghosts = places.ghosts
-        self._ghosts.kin = self
+    def __init__(self, rpc: Rpc, locator: Locator, ics: Ics) -> None:
+        self.rpc = rpc
+        self.locator = locator
+        self._ghosts = locator.ghosts
+        self._ghosts.on_orphan = lambda ghost: self._tasks.spawn(self._end_orphan(ghost))
         self._settled: dict[int, asyncio.Event] = {}
         """An event for each arriving parent; its placeholders keep their state until the event."""
         self._held_ends: dict[int, int] = {}
         """The wait statuses of held ghosts, for parents that move before they collect a child."""
         self._tasks = Tasks()
-        ics.serve("family-moved", self._answer_moved)
-        ics.serve("family-lost", self._answer_lost)
-        ics.serve("child-state", self._answer_state)
-        ics.serve("child-reaped", self._answer_reaped)
-        ics.serve("child-orphan", self._answer_orphan)
-        ics.serve("held-ended", self._answer_held_end)
+        ics.serve(
+            messages.ParentMoves.answered_by(self._answer_moved),
+            messages.ChildrenLost.answered_by(self._answer_lost),
+            messages.ChildChanged.answered_by(self._answer_state),
+            messages.ChildReaped.answered_by(self._answer_reaped),
+            messages.ParentEnded.answered_by(self._answer_orphan),
+            messages.HeldEnded.answered_by(self._answer_held_end),
+        )
 
     # -- a parent that leaves --------------------------------------------------------------------
 
@@ -83,7 +85,7 @@ class Family:
         for pid in list_children(parent):
             ghost = self._ghosts.find(pid)
             away = ghost is not None and ghost.kind == Kind.PLACEHOLDER
-            node = ghost.below if ghost and away else self.places.node
+            node = ghost.below if ghost and away else self.locator.node
             with contextlib.suppress(OSError):
                 whose = read_caller(pid)
                 group, session = os.getpgid(pid), os.getsid(pid)
@@ -91,48 +93,39 @@ class Family:
         # A group's leader first: the others join it.
         return sorted(found, key=lambda child: child.group != child.pid)
 
-    async def tell_moved(self, parent: int, children: Collection[Child], node: int) -> None:
+    async def report_moved(self, parent: int, children: Collection[Child], node: int) -> None:
         """Tell the parent's ghost and remnants on other nodes the target of its move."""
-        words = {"pid": parent, "node": node, "children": [child.pid for child in children]}
-        for other in self._list_above(*((child.pid, child.node) for child in children)):
-            await self._send(other, "family-moved", words)
-
-    def _list_above(self, *children: tuple[int, int]) -> list[int]:
-        """Return the other nodes that report on children, each given by its PID and its node.
-
-        A child that has moved also has a ghost at home, below the parent's ghost or remnant.
-        """
-        nodes = {one for pid, node in children for one in (node, origin_of(pid))}
-        return sorted(nodes - {0, self.places.node})
+        request = messages.ParentMoves(parent, node, [child.pid for child in children])
+        # A child that has moved also has a ghost at home, below the parent's ghost or remnant.
+        nodes = {one for child in children for one in (child.node, origin_of(child.pid))}
+        for other in sorted(nodes - {0, self.locator.node}):
+            await self._send(other, request)
 
     def follow(self, parent: int, children: Collection[Child]) -> None:
         """Report the children of a moved parent that have ended here unseen."""
         if ghost := self._ghosts.find(parent):
-            here = [child.pid for child in children if child.node == self.places.node]
-            self._tasks.spawn(self._tell_missing(ghost, here))
+            here = [child.pid for child in children if child.node == self.locator.node]
+            self._tasks.spawn(self._report_missing(ghost, here))
 
-    async def _tell_missing(self, ghost: Ghost, children: Collection[int]) -> None:
+    async def _report_missing(self, ghost: Ghost, children: Collection[int]) -> None:
         """Report vanished children: a parent that ignores SIGCHLD gets no notice of their end."""
-        await ghost.changes.wait_for(lambda: ghost.is_settled)
+        await self._ghosts.wait_for(lambda: ghost.is_settled)
         for pid in set(children) - set(list_children(ghost.pid)):
-            self.hear_child(ghost, pid, 0)
+            self._ghosts.apply(ghost, life.on_child, pid, 0)
 
     def leave(self, parent: int) -> None:
         """Give up the placeholders of a parent that has left."""
         remnant = self._ghosts.find(parent)
-        for ghost in self._ghosts.list_placeholders(parent):
+        for ghost in self._list_placeholders(parent):
             if remnant:
-                remnant.dropped.add(ghost.pid)
-                self._ghosts.save(remnant)
+                self._ghosts.apply(remnant, life.on_drop, ghost.pid)
             self._retire(ghost)
 
     def _retire(self, ghost: Ghost) -> None:
-        """Kill a placeholder, unless the placeholder is also the remnant of a body."""
-        if ghost.over or not _keeps_anything(ghost):
-            self._ghosts.kill(ghost)
-        else:
-            ghost.kind, ghost.parent, ghost.below = Kind.REMNANT, 0, 0
-            self._ghosts.save(ghost)
+        self._ghosts.apply(ghost, life.on_retire, has_children=bool(list_children(ghost.pid)))
+
+    def _list_placeholders(self, parent: int) -> list[Ghost]:
+        return [ghost for ghost in self._ghosts if ghost.stands_below(parent)]
 
     # -- a child that leaves its parent's ghost or remnant ---------------------------------------
 
@@ -141,9 +134,9 @@ class Family:
         parent = parent_of(pid)
         if ghost := self._ghosts.find(parent):
             return ghost.node != target
-        if self.asking.is_leaving:
+        if self.rpc.is_leaving:
             return False  # parents leave first, so this parent ends with the node
-        return bool(origin_of(parent)) and parent not in self.places.stand_ins
+        return bool(origin_of(parent)) and parent not in self.locator.stand_ins
 
     async def pass_home(self, pid: int, home: int) -> None:
         """Leave the reports on a body to its home: the body's end here is not the child's end."""
@@ -153,27 +146,18 @@ class Family:
         # The parent may move while its node is asked.
         while told != ghost.node:
             told = ghost.node
-            with contextlib.suppress(NodeLost):
-                await self.asking.ask(
-                    told, "child-left", {"parent": ghost.pid, "pid": pid, "home": home}
-                )
-        if self._ghosts.find(ghost.pid) is ghost:
-            ghost.children.pop(pid, None)
-            ghost.dropped.add(pid)
-            self._ghosts.save(ghost)
+            await self._send(told, messages.ChildLeft(ghost.pid, pid, home))
+        self._ghosts.apply(ghost, life.on_drop, pid)
 
-    def hear_left(self, parent: int, pid: int, home: int) -> None:
+    def on_child_left(self, parent: int, pid: int, home: int) -> None:
         """Note that a child's home reports on the child from now on."""
-        ghost = self._ghosts.find(pid)
-        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.parent == parent:
-            ghost.below = home
-            if not _keeps_anything(ghost):
-                ghost.node = home
-            self._ghosts.save(ghost)
+        if (ghost := self._ghosts.find(pid)) and ghost.stands_below(parent):
+            has_children = bool(list_children(pid))
+            self._ghosts.apply(ghost, life.on_child_left, home, has_children=has_children)
 
     # -- a parent that comes ---------------------------------------------------------------------
 
-    async def expect(self, parent: int, children: Sequence[Child], folder: Path) -> list[Child]:
+    async def expect(self, parent: int, children: Sequence[Child], directory: Path) -> list[Child]:
         """Write the file from which CRIU creates placeholders; return the absent children.
 
         The parent's children here must be held. Raises OSError if another process here has the PID
@@ -181,14 +165,14 @@ class Family:
         """
         away, here = [], []
         for child in children:
-            if child.node == self.places.node:
+            if child.node == self.locator.node:
                 continue
-            if not await self.places.stand_ins.make_room(child.pid):
+            if not await self.locator.stand_ins.make_room(child.pid):
                 raise FileExistsError(
-                    errno.EEXIST, f"others of its session are on node{self.places.node}"
+                    errno.EEXIST, f"others of its session are on node{self.locator.node}"
                 )
             # An earlier arrival may be below the parent's stand-in, which reaps a zombie.
-            is_reaped = parent in self.places.stand_ins and is_ending(child.pid)
+            is_reaped = parent in self.locator.stand_ins and is_ending(child.pid)
             if parent_of(child.pid) == parent and not is_reaped:
                 here.append(child)
                 continue
@@ -196,7 +180,7 @@ class Family:
             if Path(f"/proc/{child.pid}").exists() and not await wait_freed(child.pid):
                 raise FileExistsError(
                     errno.EEXIST,
-                    f"its child {child.pid} is on node{self.places.node} as an orphan: "
+                    f"its child {child.pid} is on node{self.locator.node} as an orphan: "
                     "move the child away first",
                 )
             away.append(child)
@@ -204,162 +188,101 @@ class Family:
         for child in here:
             if (ghost := self._ghosts.find(child.pid)) and ghost.kind == Kind.REMNANT:
                 # The child has moved on, and the parent is going to wait for this remnant.
-                ghost.kind, ghost.parent, ghost.below = Kind.PLACEHOLDER, parent, child.node
-                self._ghosts.save(ghost)
+                self._ghosts.apply(ghost, life.on_claim, parent, child.node)
         for child in away:
-            self._ghosts.place(child.pid, child.node, parent)
+            ghost = Ghost(secrets.token_hex(8), child.pid, child.node, 0, users=Users(ended=True))
+            self._ghosts.add(life.on_claim(ghost, parent, child.node))
         lines = (
             f"{child.pid} {child.group} {child.session} {child.uid} {child.gid} {child.node}\n"
             for child in away
         )
-        write_bytes(folder / "relatives", "".join(lines).encode())
+        write_bytes(directory / "relatives", "".join(lines).encode())
         return away
 
-    def settle(self, parent: int, *, goes_on: bool) -> None:
-        """Finish a parent's arrival; `goes_on` says whether the parent runs here."""
+    def settle(self, parent: int, *, continues: bool) -> None:
+        """Finish a parent's arrival; `continues` says whether the parent runs here."""
         if settled := self._settled.pop(parent, None):
             settled.set()
-        if not goes_on:
+        if not continues:
             self.leave(parent)
+        for ghost in self._list_placeholders(parent):
+            self._ghosts.apply(ghost, life.on_arrived)
 
     # -- a parent's ghost and remnants -----------------------------------------------------------
 
-    async def _answer_moved(self, call: Call) -> Message:
-        pid, node = (
-            wire.get_int(call.body, "pid", 1, MAX_PID),
-            wire.get_int(call.body, "node", 1, MAX_NODE),
-        )
-        if (ghost := self._ghosts.find(pid)) and not ghost.over:
-            ghost.node = node
-            self._ghosts.save(ghost)
-            for child, status in ghost.children.items():
-                self._tell_state(ghost, child, status)
-        for child in self._held_ends.keys() & wire.get_ints(call.body, "children", 1, MAX_PID):
+    async def _answer_moved(self, request: messages.ParentMoves, _: Call) -> None:
+        pid, node = request.pid, request.node
+        if ghost := self._ghosts.find(pid):
+            self._ghosts.apply(ghost, life.on_parent_move, node)
+        for child in self._held_ends.keys() & request.children:
             if not Path(f"/proc/{child}").exists():  # or a later process has the PID
-                words = {"pid": child, "parent": pid, "status": self._held_ends[child]}
-                self._tasks.spawn(self._send(node, "child-state", words))
-        return {}
+                change = messages.ChildChanged(pid, child, self._held_ends[child])
+                self._tasks.spawn(self._send(node, change))
 
-    def hear_child(self, ghost: Ghost, child: int, status: int) -> None:
-        """A child of a ghost's has ended, stopped or gone on."""
-        if child in ghost.dropped:
-            if _is_final(status):
-                self._tasks.spawn(self._reap(ghost, child))
-        elif ghost.children.get(child) != status:
-            ghost.children[child] = status
-            self._tell_state(ghost, child, status)
+    async def _answer_reaped(self, request: messages.ChildReaped, call: Call) -> None:
+        self._held_ends.pop(request.pid, None)
+        if ghost := self._ghost_of(request.parent, call):
+            self._ghosts.apply(ghost, life.on_reap, request.pid)
+            await self._ghosts.settle(ghost)
 
-    def _tell_state(self, ghost: Ghost, child: int, status: int) -> None:
-        words = {"pid": child, "parent": ghost.pid, "status": status}
-        ghost.words.put_nowait(("child-state", words))
+    async def _answer_orphan(self, request: messages.ParentEnded, call: Call) -> None:
+        if ghost := self._ghost_of(request.parent, call):
+            self._ghosts.apply(ghost, life.on_body_end)
 
-    async def _reap(self, ghost: Ghost, child: int) -> None:
-        await self._ghosts.order(ghost, pack_order(Order.REAP, number=child))
-
-    def hear_alone(self, ghost: Ghost) -> None:
-        """A ghost has no children any more."""
-        if ghost.kind == Kind.REMNANT and ghost.users.gone:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(ghost.pid, signal.SIGKILL)
-
-    async def _answer_reaped(self, call: Call) -> Message:
-        """Reap a child here whose end the parent has collected."""
-        child = wire.get_int(call.body, "pid", 1, MAX_PID)
-        self._held_ends.pop(child, None)
-        if ghost := self._ghost_of(call):
-            await self._reap(ghost, child)
-        return {}
-
-    async def _answer_orphan(self, call: Call) -> Message:
-        """Kill the remnant of a parent that has ended, if the parent was on the asking node."""
-        ghost = self._ghost_of(call)
-        if ghost and ghost.kind == Kind.REMNANT:
-            # Only processes on that node may still use the remnant's descriptors, and lose them.
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(ghost.pid, signal.SIGKILL)
-        return {}
-
-    def _ghost_of(self, call: Call) -> Ghost | None:
+    def _ghost_of(self, parent: int, call: Call) -> Ghost | None:
         """Return the ghost or remnant here of a parent that is on the asking node."""
-        ghost = self._ghosts.find(wire.get_int(call.body, "parent", 1, MAX_PID))
+        ghost = self._ghosts.find(parent)
         return ghost if ghost and ghost.node == call.node else None
 
     # -- a held ghost, which is not below its parent's ghost or remnant ---------------------------
 
-    async def tell_held_end(self, pid: int, status: int) -> None:
+    async def report_held_end(self, pid: int, status: int) -> None:
         """Report the end of a held ghost to all nodes: one may have a placeholder for it."""
         self._held_ends[pid] = status
         while len(self._held_ends) > REMEMBERED:
             del self._held_ends[next(iter(self._held_ends))]
-        words = {"pid": pid, "status": status}
-        await asyncio.gather(*(self._send(one, "held-ended", words) for one in self.asking.others))
+        request = messages.HeldEnded(pid, status)
+        await asyncio.gather(*(self._send(one, request) for one in self.rpc.others))
 
-    async def _answer_held_end(self, call: Call) -> Message:
-        pid = wire.get_int(call.body, "pid", 1, MAX_PID)
+    async def _answer_held_end(self, request: messages.HeldEnded, call: Call) -> None:
+        pid = request.pid
         if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.parent)):
             await settled.wait()
             ghost = self._ghosts.find(pid)
-        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node and not ghost.over:
-            await self._ghosts.set_state(ghost, wire.get_int(call.body, "status", 0, CONTINUED))
-        return {}
+        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node:
+            self._ghosts.apply(ghost, life.on_status, request.status)
 
-    async def _send(self, node: int, name: str, payload: Mapping[str, object]) -> None:
+    async def _send(self, node: int, request: Request[None]) -> None:
         with contextlib.suppress(NodeLost):
-            await self.asking.ask(node, name, payload)
+            await self.rpc.ask(node, request)
 
     # -- placeholders ----------------------------------------------------------------------------
 
-    async def _answer_state(self, call: Call) -> Message:
-        """Give a placeholder the state of the real child."""
-        parent, pid = (wire.get_int(call.body, key, 1, MAX_PID) for key in ("parent", "pid"))
-        status = wire.get_int(call.body, "status", 0, CONTINUED)
+    async def _answer_state(self, request: messages.ChildChanged, call: Call) -> None:
+        parent, pid, status = request.parent, request.pid, request.status
         if settled := self._settled.get(parent):
             await settled.wait()
-        ghost = self._ghosts.find(pid)
-        if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.parent == parent:
-            await self._ghosts.set_state(ghost, status)
-        elif _is_final(status) and self.places.find(parent) == self.places.node:
+        if (ghost := self._ghosts.find(pid)) and ghost.stands_below(parent):
+            self._ghosts.apply(ghost, life.on_status, status)
+            await self._ghosts.follow_change(ghost)
+        elif is_final(status) and self.locator.find(parent) == self.locator.node:
             # The parent has learnt of the end in another way, or does not know the child.
-            self._tasks.spawn(self._tell_reaped(call.node, parent, pid))
-        return {}
-
-    async def _tell_reaped(self, node: int, parent: int, pid: int) -> None:
-        await self._send(node, "child-reaped", {"parent": parent, "pid": pid})
-
-    def hear_orphan(self, ghost: Ghost) -> None:
-        """End the remnant above the real child, as the placeholder's parent has ended."""
-        self._tasks.spawn(self._end_orphan(ghost))
+            self._tasks.spawn(self._send(call.node, messages.ChildReaped(parent, pid)))
 
     async def _end_orphan(self, ghost: Ghost) -> None:
-        with contextlib.suppress(NodeLost):
-            words = {"parent": ghost.parent, "pid": ghost.pid}
-            await self.asking.ask(ghost.below, "child-orphan", words)
+        """End the remnant above the real child, as the placeholder's parent has ended."""
+        await self._send(ghost.below, messages.ParentEnded(ghost.parent))
         if self._ghosts.find(ghost.pid) is ghost:
             self._retire(ghost)
 
-    def hear_end(self, ghost: Ghost) -> None:
-        """A remnant or a placeholder has ended."""
-        if ghost.kind == Kind.PLACEHOLDER:
-            self._tasks.spawn(self._await_reaped(ghost))
-        else:
-            self._tasks.spawn(self.tell_lost(ghost.pid, ghost.node))
-
-    async def _await_reaped(self, ghost: Ghost) -> None:
-        await exits.wait_reaped(ghost.pid)
-        if self._ghosts.find(ghost.pid) is ghost:
-            for node in self._list_above((ghost.pid, ghost.below)):
-                await self._tell_reaped(node, ghost.parent, ghost.pid)
-            self._ghosts.forget(ghost)
-
-    async def tell_lost(self, parent: int, node: int) -> None:
+    async def report_lost(self, parent: int, node: int) -> None:
         """Tell a parent's node that no remnant reports on the children here any more."""
-        await self._send(node, "family-lost", {"parent": parent})
+        await self._send(node, messages.ChildrenLost(parent))
 
-    async def _answer_lost(self, call: Call) -> Message:
-        for ghost in self._ghosts.list_placeholders(wire.get_int(call.body, "parent", 1, MAX_PID)):
-            if ghost.below == call.node and not ghost.over:
-                await self._ghosts.set_state(ghost, signal.SIGKILL)
-        return {}
+    async def _answer_lost(self, request: messages.ChildrenLost, call: Call) -> None:
+        for ghost in self._list_placeholders(request.parent):
+            if ghost.below == call.node:
+                self._ghosts.apply(ghost, life.on_status, signal.SIGKILL)
 
 
 def list_children(parent: int) -> list[int]:
@@ -369,12 +292,3 @@ def list_children(parent: int) -> list[int]:
         with contextlib.suppress(OSError):
             found += map(int, read_text(path).split())
     return found
-
-
-def _keeps_anything(ghost: Ghost) -> bool:
-    """Tell whether a placeholder also has children or descriptors of a body that has moved on."""
-    return not ghost.users.gone or bool(list_children(ghost.pid))
-
-
-def _is_final(status: int) -> bool:
-    return not os.WIFSTOPPED(status) and not os.WIFCONTINUED(status)

@@ -14,9 +14,9 @@ import logging
 import os
 import re
 
+from ssi.node.base.processes import list_userland
+from ssi.node.base.smallfiles import read_record
 from ssi.node.process.device import get_descriptor
-from ssi.node.processes import list_userland
-from ssi.node.smallfiles import read_record
 
 logger = logging.getLogger(__name__)
 

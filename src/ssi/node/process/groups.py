@@ -1,58 +1,57 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Groups and sessions that have members on other nodes, to which no ghost may lead any more.
-
-A group's home finds the members through ghosts. When a body ends or moves on, its descendants may
-stay. Their node then tells the group's home, which sends the group's signals there too, and gives
-no new process the group's number. The home asks from time to time whether the members still exist.
-"""
+"""The groups and sessions that span nodes: their requests and polls. lifecycle/peer.py decides."""
 
 from __future__ import annotations
 
 import asyncio
-import collections
 import contextlib
-import json
 import os
-from pathlib import Path
+from collections.abc import Iterable, Sequence
 
-from ssi.common import wire
-from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.common.wire import Message
-from ssi.node.asking import Asking
-from ssi.node.ics.answering import Call
-from ssi.node.ics.ics import Ics
-from ssi.node.pids import origin_of, reserve
+from ssi.node.base.caller import Pid
+from ssi.node.base.pids import origin_of, reserve
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
 from ssi.node.process.bodies import Bodies
-from ssi.node.process.caller import MAX_PID
+from ssi.node.process.driver import Driver
+from ssi.node.process.lifecycle import peer as life
+from ssi.node.process.lifecycle.effects import Effect
+from ssi.node.process.lifecycle.peer import Peer
 from ssi.node.process.standins import StandIns
-from ssi.node.smallfiles import read_text, replace_file
 
-FILE = Path("/run/ssi/groups")
-LOOK_S = 10.0
+POLL_S = 10.0
 
 
-class Groups:
+class GroupsUsed(Request[None], kind="groups-used"):
+    """To a home: the caller's node has members of these groups and sessions."""
+
+    numbers: Sequence[Pid]
+
+
+class ListGroups(Request[Sequence[Pid]], kind="groups-list"):
+    """Name the caller's groups and sessions that have members here."""
+
+
+class Groups(Driver[Peer]):
     """The numbers of this node's groups and sessions on other nodes, and the other way round."""
 
-    def __init__(self, asking: Asking, ics: Ics, bodies: Bodies, stand_ins: StandIns) -> None:
-        self._asking = asking
+    def __init__(self, rpc: Rpc, ics: Ics, bodies: Bodies, stand_ins: StandIns) -> None:
+        super().__init__(Peer, "peers", rpc)
         self._bodies = bodies
         self._stand_ins = stand_ins
-        self._used: dict[int, set[int]] = collections.defaultdict(set)
-        """This node's numbers that each other node uses."""
-        self._recent: dict[int, set[int]] = collections.defaultdict(set)
-        """The numbers that each node has reported since this node last asked."""
-        self._told: set[int] = set()
-        """Foreign numbers whose homes know that this node uses them."""
-        self._listings = 0
-        """The number of this node's answers to homes, each of which may make a home forget."""
-        self._changes = Changes()
-        with contextlib.suppress(FileNotFoundError):
-            self._used.update((node, set(used)) for node, used in json.loads(read_text(FILE)))
-        bodies.on_end = self.report
-        ics.serve("groups-used", self._answer_used)
-        ics.serve("groups-list", self._answer_list)
+        bodies.report_groups = self.report
+        ics.serve(
+            GroupsUsed.answered_by(self._answer_used), ListGroups.answered_by(self._answer_list)
+        )
+
+    def _get_peer(self, node: int) -> Peer:
+        return self.get(str(node)) or self.add(Peer(str(node)))
+
+    def _act(self, record: Peer, effect: Effect) -> None:
+        del record, effect  # Do.RESERVE
+        reserve({number for peer in self for number in peer.used})
 
     # -- on the members' node --------------------------------------------------------------------
 
@@ -64,63 +63,53 @@ class Groups:
             if origin_of(pid) and pid not in skipped:
                 with contextlib.suppress(ProcessLookupError):
                     numbers.update((os.getpgid(pid), os.getsid(pid)))
-        return {number for number in numbers if origin_of(number) not in {0, self._asking.node}}
+        return {number for number in numbers if origin_of(number) not in {0, self._rpc.node}}
 
     async def report(self) -> None:
         """Tell their homes of the groups and sessions that a body may have left behind."""
-        new = self._list_foreign() - self._told
-        for home in {origin_of(number) for number in new}:
-            numbers = [number for number in new if origin_of(number) == home]
-            # A home that is down asks after its return.
-            with contextlib.suppress(SsiError):
-                listings = self._listings
-                await self._asking.ask(home, "groups-used", {"numbers": numbers})
-                if listings == self._listings:
-                    self._told.update(numbers)
+        numbers = self._list_foreign()
+        for home in {origin_of(number) for number in numbers}:
+            peer = self._get_peer(home)
+            listings = peer.listings
+            if new := _select(home, numbers - peer.reported):
+                # A home that is down asks after its return.
+                with contextlib.suppress(SsiError):
+                    await self._rpc.ask(home, GroupsUsed(new))
+                    self.apply(peer, life.on_reported, new, listings)
 
-    async def _answer_list(self, call: Call) -> Message:
+    async def _answer_list(self, _: ListGroups, call: Call) -> list[int]:
         await self._bodies.ready.wait()
-        used = self._list_foreign()
-        self._told &= used
-        self._listings += 1
-        return {"numbers": [number for number in used if origin_of(number) == call.node]}
+        used = _select(call.node, self._list_foreign())
+        self.apply(self._get_peer(call.node), life.on_list, used)
+        return used
 
     # -- at home ---------------------------------------------------------------------------------
 
     def nodes_of(self, group: int) -> set[int]:
         """Return the nodes that have reported members of a group of this node."""
-        return {node for node, used in self._used.items() if group in used}
+        return {int(peer.id) for peer in self if group in peer.used}
 
-    async def _answer_used(self, call: Call) -> Message:
-        numbers = self._read_numbers(call.body)
-        self._recent[call.node] |= numbers
-        self._record(call.node, self._used[call.node] | numbers)
-        return {}
+    async def _answer_used(self, request: GroupsUsed, call: Call) -> None:
+        numbers = _select(self._rpc.node, request.numbers)
+        self.apply(self._get_peer(call.node), life.on_used, numbers)
 
     async def ask(self, node: int) -> None:
         """Learn which numbers of this node `node` uses now."""
-        self._recent[node].clear()
-        numbers: set[int] = set()
+        peer = self._get_peer(node)
+        self.apply(peer, life.on_ask)
+        numbers = []
         with contextlib.suppress(SsiError):
-            numbers = self._read_numbers(await self._asking.ask(node, "groups-list", {}))
-        self._record(node, numbers | self._recent[node])
+            numbers = _select(self._rpc.node, await self._rpc.ask(node, ListGroups()))
+        self.apply(peer, life.on_listed, numbers)
 
     async def run(self) -> None:
         """Free the numbers that other nodes no longer use, until cancelled."""
+        await self.report()  # the previous ssid may have died before its report
         while True:
-            await self._changes.wait_for(lambda: any(self._used.values()))
-            await asyncio.sleep(LOOK_S)
-            await asyncio.gather(*(self.ask(node) for node, used in self._used.items() if used))
+            await self.wait_for(lambda: any(peer.used for peer in self))
+            await asyncio.sleep(POLL_S)
+            await asyncio.gather(*(self.ask(int(peer.id)) for peer in self if peer.used))
 
-    def _read_numbers(self, message: Message) -> set[int]:
-        numbers = wire.get_ints(message, "numbers", 1, MAX_PID)
-        return {number for number in numbers if origin_of(number) == self._asking.node}
 
-    def _record(self, node: int, numbers: set[int]) -> None:
-        if numbers == self._used[node]:
-            return
-        self._used[node] = numbers
-        saved = [(one, sorted(used)) for one, used in self._used.items()]
-        replace_file(FILE, json.dumps(saved).encode())
-        reserve(set().union(*self._used.values()))
-        self._changes.tell()
+def _select(home: int, numbers: Iterable[int]) -> list[int]:
+    return [number for number in numbers if origin_of(number) == home]

@@ -9,9 +9,9 @@ import os
 import signal
 from collections.abc import Collection
 
-from ssi.node.pids import origin_of
-from ssi.node.processes import list_userland, read_stat
-from ssi.node.smallfiles import read_record
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import list_userland, read_stat
+from ssi.node.base.smallfiles import read_record
 
 MOST_ANCESTORS = 32
 
@@ -27,7 +27,7 @@ def list_group(group: int) -> list[int]:
 
 
 def has_members(group: int) -> bool:
-    """Tell whether a group has members on this node."""
+    """Return whether a group has members on this node."""
     return group_of(group) == group or bool(list_group(group))
 
 
@@ -40,7 +40,7 @@ def group_of(pid: int) -> int:
 
 
 def refuses(thread: int, number: int) -> bool:
-    """Tell whether a thread ignores or blocks a signal."""
+    """Return whether a thread ignores or blocks a signal."""
     try:
         text = read_record(f"/proc/{thread}/status")
     except OSError:
@@ -76,7 +76,7 @@ def list_ancestors(pid: int, session: int) -> list[int]:
 
 
 def _is_orphaned(group: int) -> bool:
-    """Tell whether no member's parent is in another group of the session, to continue it."""
+    """Return whether no member's parent is in another group of the session, to continue it."""
     for pid in list_group(group):
         with contextlib.suppress(OSError, ValueError, IndexError):
             fields = read_stat(pid)

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The filter's listener: system calls that the kernel holds until ssid gives a verdict.
 
-native/filter.h lists the calls. The launcher keeps the descriptor. The porter takes the calls, and
+native/launcher/filter.c lists the calls.
+The launcher keeps the descriptor. The porter takes the calls, and
 passes to ssid the calls that need a verdict. The porter repeats unanswered calls to the next ssid.
 """
 
@@ -16,9 +17,9 @@ import os
 import struct
 from collections.abc import Awaitable, Callable
 
-from ssi.node.launcher import LISTENER, Launcher
+from ssi.node.base.caller import judged, write_memory
 from ssi.node.porter.porter import Porter
-from ssi.node.process.caller import judged, write_memory
+from ssi.node.userland.launcher import LISTENER, Launcher
 
 logger = logging.getLogger(__name__)
 
@@ -29,7 +30,7 @@ SIGNALLED = 0x40082105
 """image/kernel/patches/seccomp-tell-signals.patch"""
 PUT = 0x40182103
 SENDS = 2
-CONTINUE = 1
+_FLAG_CONTINUE = 1
 
 _NOTIFICATION = struct.Struct("=QIIiIQ6Q")
 _RESPONSE = struct.Struct("=QqiI")
@@ -66,7 +67,7 @@ class Verdict:
 
     result: int = 0
     error: int = 0
-    goes_on: bool = False
+    continues: bool = False
     written: tuple[int, bytes] | None = None
     """An address in the caller's memory, and the bytes to write there."""
     fd: int = -1
@@ -75,7 +76,7 @@ class Verdict:
     """Further output of the call, from which the judge makes `written`."""
 
 
-GO_ON = Verdict(goes_on=True)
+CONTINUE = Verdict(continues=True)
 
 
 Judge = Callable[[HeldCall], Awaitable[Verdict]]
@@ -116,7 +117,7 @@ class Listener:
     # -- callers that are interrupted ------------------------------------------------------------
 
     def is_signalled(self, call: HeldCall) -> bool:
-        """Tell whether the caller has received a signal since ssid took the call, or is gone."""
+        """Return whether the caller has received a signal since ssid took the call, or is gone."""
         try:
             return bool(fcntl.ioctl(self._fd, SIGNALLED, bytearray(_ID.pack(call.id))))
         except OSError as error:
@@ -131,7 +132,7 @@ class Listener:
             self._attended[number] = task
 
     def is_held(self, call: HeldCall) -> bool:
-        """Tell whether the caller still waits for our answer."""
+        """Return whether the caller still waits for our answer."""
         try:
             fcntl.ioctl(self._fd, IS_VALID, _ID.pack(call.id))
         except OSError as error:
@@ -154,7 +155,7 @@ class Listener:
         self._porter.end_syscall(call.id)
 
     def _send(self, call: HeldCall, verdict: Verdict) -> None:
-        flags = CONTINUE if verdict.goes_on else 0
+        flags = _FLAG_CONTINUE if verdict.continues else 0
         try:
             error = verdict.error or self._write(call, verdict)
             if verdict.fd >= 0:

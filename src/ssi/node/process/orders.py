@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ssid's orders to a ghost, and the ghost's reports. native/ghost.h is the same in C."""
+"""ssid's orders to a ghost, and the ghost's reports. native/bin/ghost.h is the same in C."""
 
 from __future__ import annotations
 
 import dataclasses
 import enum
 import struct
+from typing import Annotated
 
 from ssi.common.errors import ProtocolError
 
@@ -27,6 +28,14 @@ OWN_SIGNAL = 0x551
 
 FROM_KERNEL = 128  # SI_KERNEL
 
+CONTINUED = 0xFFFF
+"""The wait status of a continued process."""
+
+
+def is_final(status: int) -> bool:
+    """Return whether a wait status is that of an ended process."""
+    return status & 0x7F != 0x7F
+
 
 class Order(enum.IntEnum):
     """Kinds of orders."""
@@ -40,6 +49,7 @@ class Order(enum.IntEnum):
     HERE = 13
     HOME = 15
     REAP = 16
+    TAKEN = 17
 
 
 ANSWERED = frozenset({Order.IOCTL, Order.IOCTL_VALUE, Order.TERMINAL})
@@ -108,7 +118,7 @@ def parse_hello(data: bytes) -> Hello:
 class Got:
     """A signal that a ghost got."""
 
-    number: int
+    number: Annotated[int, range(1, 65)]
     code: int
     """As in a siginfo: FROM_KERNEL for a terminal's signal."""
     pid: int

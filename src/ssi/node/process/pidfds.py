@@ -15,23 +15,23 @@ import select
 import signal
 from collections.abc import Callable
 
-from ssi.common import wire
 from ssi.common.errors import NodeLost
-from ssi.common.wire import Message
-from ssi.node.asking import FOREVER_S, Asking
-from ssi.node.ics.answering import Call
-from ssi.node.ics.ics import Ics
+from ssi.common.wire import Natural
+from ssi.node.base.caller import Pid, read_caller, read_memory
+from ssi.node.base.processes import MAX_START_TIME, start_of
+from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import wait_readable
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import KIND_SHIFT, Kind
-from ssi.node.porter.kept import kind_of
-from ssi.node.process.caller import MAX_PID, read_caller, read_memory
+from ssi.node.porter.opened import kind_of
 from ssi.node.process.device import PATH, Device, Result, Wanted
 from ssi.node.process.foreign import Foreign, is_forged
-from ssi.node.process.listener import GO_ON, HeldCall, Verdict
-from ssi.node.process.places import Places
+from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.listener import CONTINUE, HeldCall, Verdict
+from ssi.node.process.location import Locator
 from ssi.node.process.signals import INFO_SIZE
-from ssi.node.processes import MAX_BEGUN, start_of
-from ssi.node.smallfiles import read_record
-from ssi.node.waiting import wait_readable
 
 # x86-64
 OPEN, SEND_SIGNAL = 434, 424
@@ -42,15 +42,26 @@ NONBLOCK = os.O_NONBLOCK
 PID_BITS = 22
 
 
+class GetStartTime(Inquiry, kind="begun"):
+    """Return when a process began, by the receiver's clock; a ghost is as good as its body."""
+
+
+class WaitExit(Request[None], kind="wait-exit"):
+    """Answer when the process has ended."""
+
+    pid: Pid
+    start_time: Natural
+
+
 class Pidfds:
     """The owner of pidfd handles: a PID and a start time name one process for ever."""
 
     def __init__(
-        self, foreign: Foreign, asking: Asking, places: Places, device: Device, ics: Ics
+        self, foreign: Foreign, rpc: Rpc, locator: Locator, device: Device, ics: Ics
     ) -> None:
         self._foreign = foreign
-        self._asking = asking
-        self._places = places
+        self._rpc = rpc
+        self._locator = locator
         self._device = device
         self._watched: dict[int, asyncio.Task[None]] = {}
         """The tasks that wait for the end of polled processes, by handle."""
@@ -60,27 +71,28 @@ class Pidfds:
         foreign.judges[OPEN] = self._open
         foreign.judges[SEND_SIGNAL] = self._send_signal
         device.owners[Kind.PROCESS] = self
-        ics.serve("begun", self._answer_begun)
-        ics.serve("wait-exit", self._answer_wait_exit)
+        ics.serve(
+            GetStartTime.answered_by(self._answer_start_time),
+            WaitExit.answered_by(self._answer_wait_exit),
+        )
 
     # -- the calls -------------------------------------------------------------------------------
 
     async def _open(self, call: HeldCall) -> Verdict:
         pid, flags = call.int_at(0), call.int_at(1)
         if pid < 0 or flags & ~NONBLOCK or self._foreign.is_here(call, pid):
-            return GO_ON
-        answer = await self._foreign.ask_where(pid, "begun", {"pid": pid})
-        if refused := wire.get_int(answer, "error", 0, 4095):
-            return Verdict(error=refused)
-        begun = wire.get_int(answer, "result", 0, MAX_BEGUN)
-        handle = Kind.PROCESS << KIND_SHIFT | begun << PID_BITS | pid
+            return CONTINUE
+        reply = await self._foreign.ask_where(GetStartTime(pid))
+        if reply.error:
+            return Verdict(error=reply.error)
+        handle = Kind.PROCESS << KIND_SHIFT | (reply.result & MAX_START_TIME) << PID_BITS | pid
         return Verdict(fd=await self._device.open(handle, os.O_RDWR | flags))
 
     async def _send_signal(self, call: HeldCall) -> Verdict:
         fd, number, address = call.int_at(0), call.int_at(1), call.arguments[2]
-        pid, begun = await self._find(call.thread, fd, number)
+        pid, start_time = await self._find(call.thread, fd, number)
         if not pid:
-            return GO_ON
+            return CONTINUE
         if call.int_at(3):
             return Verdict(error=errno.EINVAL)
         info = read_memory(call.thread, address, INFO_SIZE) if address else b""
@@ -88,7 +100,7 @@ class Pidfds:
             return Verdict(error=errno.EINVAL)
         if info and is_forged(info):
             return Verdict(error=errno.EPERM)
-        return await self._foreign.send(call, pid, 0, number, info, begun)
+        return await self._foreign.send(call, pid, 0, number, info, start_time)
 
     async def _find(self, thread: int, fd: int, number: int) -> tuple[int, int]:
         """Return the PID and start time of a pidfd's process; zeroes if the kernel can send.
@@ -98,7 +110,7 @@ class Pidfds:
         if _is_device(thread, fd):
             handle = await self._device.find_handle(read_caller(thread).pid, fd)
             return _unpack(handle) if kind_of(handle) == Kind.PROCESS else (0, 0)
-        if number == signal.SIGSTOP and self._places.is_ghost(pid := _pid_of(thread, fd)):
+        if number == signal.SIGSTOP and self._locator.is_ghost(pid := _pid_of(thread, fd)):
             return pid, 0
         return 0, 0
 
@@ -145,16 +157,15 @@ class Pidfds:
 
     async def _watch(self, handle: int) -> None:
         """Wait until the process has ended, and notify the pollers."""
-        pid, begun = _unpack(handle)
-        node: int | None = self._places.find(pid)
+        pid, start_time = _unpack(handle)
+        node: int | None = self._locator.find(pid)
         while node:
             try:
-                words = {"pid": pid, "begun": begun}
-                await self._asking.ask(node, "wait-exit", words, within_s=FOREVER_S)
+                await self._rpc.ask(node, WaitExit(pid, start_time), timeout_s=FOREVER_S)
                 break
             except NodeLost:
                 # The lost node may be the home of a process that runs on another node.
-                node, begun = await self._foreign.find(pid), 0
+                node, start_time = await self._foreign.find(pid), 0
         self._ended.add(handle)
         self._watched.pop(handle, None)
         for notify in self._polled.pop(handle, []):
@@ -162,37 +173,34 @@ class Pidfds:
 
     # -- requests from other nodes ---------------------------------------------------------------
 
-    async def _answer_begun(self, call: Call) -> Message:
-        """Tell when a process began, by this node's clock; a ghost is as good as its body."""
-        pid = wire.get_int(call.body, "pid", 1, MAX_PID)
+    async def _answer_start_time(self, request: GetStartTime, _: Call) -> Reply:
+        pid = request.pid
         try:
             if not self._stands_for_itself(pid):
-                return {"result": 0, "error": errno.ESRCH}
+                return NOBODY
             if read_caller(pid).pid != pid:
-                return {"result": 0, "error": errno.EINVAL}
-            return {"result": start_of(pid), "error": 0}
+                return Reply(errno.EINVAL)
+            return Reply(result=start_of(pid))
         except OSError:
-            return {"result": 0, "error": errno.ESRCH}
+            return NOBODY
 
-    async def _answer_wait_exit(self, call: Call) -> Message:
-        pid = wire.get_int(call.body, "pid", 1, MAX_PID)
-        begun = wire.get_int(call.body, "begun", 0, MAX_BEGUN)
+    async def _answer_wait_exit(self, request: WaitExit, _: Call) -> None:
+        pid, start_time = request.pid, request.start_time
         with contextlib.suppress(ProcessLookupError, FileNotFoundError):
             fd = os.pidfd_open(pid)
             try:
-                if self._stands_for_itself(pid) and begun in {0, start_of(pid)}:
+                if self._stands_for_itself(pid) and start_time in {0, start_of(pid)}:
                     await wait_readable(fd)
             finally:
                 os.close(fd)
-        return {}
 
     def _stands_for_itself(self, pid: int) -> bool:
-        return self._places.is_ghost(pid) or not self._places.only_holds_pid(pid)
+        return self._locator.is_ghost(pid) or not self._locator.only_holds_pid(pid)
 
 
 def _unpack(handle: int) -> tuple[int, int]:
     """Return a handle's PID and start time."""
-    return handle & ((1 << PID_BITS) - 1), handle >> PID_BITS & MAX_BEGUN
+    return handle & ((1 << PID_BITS) - 1), handle >> PID_BITS & MAX_START_TIME
 
 
 def _is_device(thread: int, fd: int) -> bool:

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ssi.node.processes import start_of
+from ssi.node.base.processes import start_of
 
-FOLDER = Path("/run/ssi/pins")
+DIRECTORY = Path("/run/ssi/pins")
 """A file for each PID, which the next ssid finds: the process's start, and the command."""
 
 BY_ONNODE = "onnode -p"
@@ -18,29 +18,29 @@ BY_ONNODE = "onnode -p"
 
 def pin_process(pid: int, command: str = BY_ONNODE) -> None:
     """Have a process stay on this node, whatever program it becomes; raises OSError."""
-    begun = start_of(pid)
-    FOLDER.mkdir(exist_ok=True)
-    for path in FOLDER.iterdir():
+    start_time = start_of(pid)
+    DIRECTORY.mkdir(exist_ok=True)
+    for path in DIRECTORY.iterdir():
         if not find_pin(int(path.name)):
             path.unlink()
-    (FOLDER / str(pid)).write_text(f"{begun} {command}")
+    (DIRECTORY / str(pid)).write_text(f"{start_time} {command}")
 
 
 def unpin_process(pid: int) -> None:
     """Let a process move again."""
-    (FOLDER / str(pid)).unlink(missing_ok=True)
+    (DIRECTORY / str(pid)).unlink(missing_ok=True)
 
 
 def find_pin(pid: int) -> str:
     """Return the command that has pinned a process, "" if none has."""
     try:
-        begun, _, command = (FOLDER / str(pid)).read_text().partition(" ")
-        return command if begun == str(start_of(pid)) else ""
+        start_time, _, command = (DIRECTORY / str(pid)).read_text().partition(" ")
+        return command if start_time == str(start_of(pid)) else ""
     except OSError:
         return ""
 
 
 def list_pinned() -> set[int]:
     """Return the PIDs of all pinned processes."""
-    paths = FOLDER.iterdir() if FOLDER.exists() else ()
+    paths = DIRECTORY.iterdir() if DIRECTORY.exists() else ()
     return set(filter(find_pin, (int(path.name) for path in paths)))

@@ -10,28 +10,27 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import errno
+import functools
 import os
 import re
 import signal
 import struct
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
 
-from ssi.common import wire
 from ssi.common.errors import NodeLost
-from ssi.node.asking import FOREVER_S, Asking
-from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type
-from ssi.node.process.caller import read_caller, read_memory
+from ssi.node.base.caller import read_caller, read_memory
+from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import wait_until
+from ssi.node.cluster.rpc import FOREVER_S, Rpc
+from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type, end_of
+from ssi.node.process.bodies import Bodies
 from ssi.node.process.device import Device, Result, Wanted
-from ssi.node.process.jobcontrol import has_members, refuses, stop_for
+from ssi.node.process.jobcontrol import has_members, parent_of, refuses, session_of, stop_for
+from ssi.node.process.lifecycle.body import Body, Phase, on_lend
+from ssi.node.process.messages import OrderGhost
 from ssi.node.process.orders import BACKGROUND, Order
 from ssi.node.process.orders import Flag as OrderFlag
 from ssi.node.process.standins import StandIns
-from ssi.node.smallfiles import read_record
-from ssi.node.waiting import wait_until
-
-if TYPE_CHECKING:
-    from ssi.node.process.bodies import Bodies
 
 TIOCGPGRP, TIOCSPGRP = 0x540F, 0x5410
 OR_OWN = b"own\0"
@@ -52,7 +51,7 @@ DESCRIPTOR = re.compile(
     r"/dev/(?P<name>stdin|stdout|stderr)|/(?:dev|proc/(?:self|thread-self|\d+))/fd/(?P<fd>\d{1,6})"
 )
 MAX_PATH = PAGE = 4096
-WITHIN_S = 5.0
+TIMEOUT_S = 5.0
 OPENS = {2: 0, 85: 0, 257: 1, 437: 1}
 """Which argument is the path: open, creat, openat, openat2 of x86-64."""
 
@@ -85,16 +84,16 @@ async def _wait_opened(thread: int) -> str:
         path = find_opened(thread)
         return path is not None
 
-    await wait_until(sleeps, within_s=WITHIN_S)
+    await wait_until(sleeps, timeout_s=TIMEOUT_S)
     return path or ""
 
 
 class RemoteFiles:
     """The owner of the remote device's handles."""
 
-    def __init__(self, asking: Asking, bodies: Bodies, stand_ins: StandIns, device: Device) -> None:
+    def __init__(self, rpc: Rpc, bodies: Bodies, stand_ins: StandIns, device: Device) -> None:
         self._porter = device.porter
-        self._asking = asking
+        self._rpc = rpc
         self._bodies = bodies
         self._device = device
         device.owners[Kind.FILE] = self
@@ -106,7 +105,7 @@ class RemoteFiles:
         return stop_for(wanted.thread, number, self._stand_ins.pids)
 
     def _lacks_terminal(self, wanted: Wanted) -> bool:
-        """Tell whether the body has given its terminal to another group than the caller's."""
+        """Return whether the body has given its terminal to another group than the caller's."""
         body, _ = self._bodies.of(wanted.handle)
         if not body.foreground:
             return False
@@ -135,7 +134,8 @@ class RemoteFiles:
         return await self._do(wanted, call)
 
     async def _do(self, wanted: Wanted, call: Frame) -> Result:
-        owner, end = self._bodies.place_of(wanted.handle)
+        body, fd = self._bodies.of(wanted.handle)
+        owner, end = self._porter.owner(body.home), end_of(body.id, fd)
         flags = call.flags | (Flag.NONBLOCK if wanted.nonblock else 0)
         call = dataclasses.replace(call, end=end, flags=flags)
         answer = await self._porter.ask(owner, call, wanted.number | AGAIN)
@@ -144,7 +144,7 @@ class RemoteFiles:
     async def cancel(self, wanted: Wanted) -> None:
         """Interrupt a pending request."""
         with contextlib.suppress(OSError):
-            owner, _ = self._bodies.place_of(wanted.handle)
+            owner = self._porter.owner(self._bodies.of(wanted.handle)[0].home)
             self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)
 
     async def poll(self, wanted: Wanted, events: int, notify: Callable[[], None] | None) -> Result:
@@ -154,18 +154,22 @@ class RemoteFiles:
 
     # -- calls that the ghost makes, as a member of its terminal's session -----------------------
 
-    async def _order(self, handle: int, order: Order, **fields: object) -> Result:
+    async def _order(
+        self,
+        handle: int,
+        order: Order,
+        value: int = 0,
+        size: int = 0,
+        data: bytes = b"",
+        flags: int = 0,
+    ) -> Result:
         """Send the ghost an order; raises OSError when no ghost is left."""
         body, fd = self._bodies.of(handle)
-        words = {
-            "id": body.id, "order": int(order), "fd": fd, "value": 0, "size": 0, "flags": 0,
-            "data": "", **fields,
-        }  # fmt: skip
+        request = OrderGhost(body.id, order, fd, value, size, flags, data)
         try:
-            answer = await self._asking.ask(body.home, "ghost-do", words, within_s=FOREVER_S)
+            return Result(*await self._rpc.ask(body.home, request, timeout_s=FOREVER_S))
         except NodeLost as error:
             raise OSError(errno.EIO, str(error)) from error
-        return Result(wire.get_int(answer, "result", -4095, 2**31), wire.get_bytes(answer, "data"))
 
     async def control(
         self, wanted: Wanted, command: int, argument: int, data: bytes, returned: int
@@ -174,22 +178,20 @@ class RemoteFiles:
         body, _ = self._bodies.of(wanted.handle)
         order = Order.IOCTL if data or returned else Order.IOCTL_VALUE
         size = returned if order is Order.IOCTL else argument & 0xFFFFFFFF
-        words: dict[str, object] = {"value": command, "size": size, "data": wire.put_bytes(data)}
+        send = functools.partial(self._order, wanted.handle, order, command, size)
         if returned:
-            result = await self._order(wanted.handle, order, **words)
+            result = await send(data)
             if command == TIOCGPGRP and result.value >= 0 and body.foreground:
                 return dataclasses.replace(result, data=_PID.pack(body.foreground))
             return result
         lends = command == TIOCSPGRP and has_members(*_PID.unpack(data))
-        if lends:
-            words["data"] = wire.put_bytes(data + OR_OWN)
-        result = await self._set(wanted, order, words)
+        result = await self._set(wanted, functools.partial(send, data + OR_OWN if lends else data))
         if not lends or result.value not in {0, *UNKNOWN}:
             return result
-        self._bodies.lend_terminal(body, *_PID.unpack(data))
+        self._bodies.apply(body, on_lend, _PID.unpack(data)[0])
         return Result(0)
 
-    async def _set(self, wanted: Wanted, order: Order, words: dict[str, object]) -> Result:
+    async def _set(self, wanted: Wanted, send: Callable[[int], Awaitable[Result]]) -> Result:
         """Do an ioctl for which a process in the background is stopped.
 
         ssid checks for the background of a shell here; the ghost checks for the whole job at home.
@@ -197,12 +199,12 @@ class RemoteFiles:
         if self._lacks_terminal(wanted) and (error := self._stop(wanted, signal.SIGTTOU)):
             return Result(-error)
         flags = 0 if refuses(wanted.thread, signal.SIGTTOU) else int(OrderFlag.SETS)
-        result = await self._order(wanted.handle, order, **words, flags=flags)
+        result = await send(flags)
         if result.value != BACKGROUND:
             return result
         if error := self._stop(wanted, signal.SIGTTOU):
             return Result(-error)
-        return await self._order(wanted.handle, order, **words)
+        return await send(0)
 
     # -- opening -----------------------------------------------------------------------------------
 
@@ -223,7 +225,7 @@ class RemoteFiles:
         return handle
 
     async def _open_terminal(self, thread: int) -> int | None:
-        body = await self._bodies.find_above(read_caller(thread).pid)
+        body = await self._find_above(read_caller(thread).pid)
         if body is None or not body.tty:
             return None
         result = await self._order(self._bodies.handle_of(body, 0), Order.TERMINAL)
@@ -232,6 +234,20 @@ class RemoteFiles:
         handle = self._bodies.handle_of(body, result.value)
         self._bodies.count(handle)
         return handle
+
+    async def _find_above(self, pid: int) -> Body | None:
+        """Return the body that process `pid` of the same session is, or descends from."""
+        bodies, session = self._bodies, session_of(pid)
+        line = []
+        while pid and session_of(pid) == session:
+            line.append(pid)
+            pid = parent_of(pid)
+        # A command runs before its parent has told ssid of the start.
+        starting = [body for body in bodies if body.phase is Phase.STARTING]
+        await bodies.wait_for(
+            lambda: any(map(bodies.find, line)) or not any(body.is_new for body in starting)
+        )
+        return next(filter(None, map(bodies.find, line)), None)
 
     def release(self, handle: int) -> None:
         """Record that one descriptor of this handle is closed."""

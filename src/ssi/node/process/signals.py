@@ -12,11 +12,8 @@ import struct
 from pathlib import Path
 from typing import Annotated
 
-from ssi.common import wire
-from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message
-from ssi.node.libc import syscall
-from ssi.node.process.caller import MAX_PID, Caller, Pid, read_caller
+from ssi.node.base.caller import Caller, Pid, PidOrZero, read_caller
+from ssi.node.base.libc import syscall
 
 INFO_SIZE = 128
 """The size of the kernel's siginfo."""
@@ -38,21 +35,13 @@ class Sending:
     """A signal on its way to a process, or to one of its threads."""
 
     pid: Pid
-    thread: Annotated[int, range(MAX_PID + 1)]
+    thread: PidOrZero
     """0: whichever thread the kernel chooses."""
     number: Annotated[int, range(signal.NSIG)]
     """0: check the permission only, and send no signal."""
-    info: bytes
+    info: Annotated[bytes, range(0, INFO_SIZE + 1, INFO_SIZE)]
     """The kernel's siginfo; empty for a plain kill."""
     caller: Caller
-
-
-def load_sending(message: Message) -> Sending:
-    """Return the signal that a message is, or raise ProtocolError."""
-    sending = wire.load(Sending, message)
-    if len(sending.info) not in {0, INFO_SIZE}:
-        raise ProtocolError(f"a siginfo of {len(sending.info)} bytes")
-    return sending
 
 
 def make_info(number: int, caller: Caller) -> bytes:
@@ -64,7 +53,7 @@ def make_info(number: int, caller: Caller) -> bytes:
 
 
 def may_send(number: int, caller: Caller, target: Caller, *, same_session: bool) -> bool:
-    """Tell whether the kernel would let `caller` send signal `number` to `target`."""
+    """Return whether the kernel would let `caller` send signal `number` to `target`."""
     real, effective, _ = caller.uids
     if effective == 0 or (number == signal.SIGCONT and same_session):
         return True

@@ -22,15 +22,15 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from ssi.common.errors import SsiError
-from ssi.node import features
-from ssi.node.launcher import LEADS, STAYS, Launcher, Program
-from ssi.node.pids import any_pid, origin_of
+from ssi.node.base import features
+from ssi.node.base.pids import any_pid, origin_of
+from ssi.node.base.tasks import Tasks
 from ssi.node.process.jobcontrol import list_group, session_of
-from ssi.node.tasks import Tasks
+from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
 
 logger = logging.getLogger(__name__)
 
-FOLDER = Path("/run/ssi/standins")
+DIRECTORY = Path("/run/ssi/standins")
 PREFIX = "standin."
 VISITORS = "visitors."
 LINGER_S = 30.0
@@ -45,8 +45,8 @@ KILLED_S = 10.0
 T = TypeVar("T")
 
 
-def home_folder(node: int) -> str:
-    """Return the folder that is /dev for a node's processes that run on other nodes."""
+def home_directory(node: int) -> str:
+    """Return the directory that is /dev for a node's processes that run on other nodes."""
     return f"/devfs/.home{node}"
 
 
@@ -67,10 +67,10 @@ class StandIn:
 class StandIns:
     """All stand-ins of this node."""
 
-    def __init__(self, node: int, launcher: Launcher, folder: Path = FOLDER) -> None:
+    def __init__(self, node: int, launcher: Launcher, directory: Path = DIRECTORY) -> None:
         self._node = node
         self._launcher = launcher
-        self._folder = folder
+        self._directory = directory
         self._all: dict[int, StandIn] = {}
         self._visitors: dict[int, Launcher] = {}
         """The parents of bodies that have no other stand-in, by the node whose /dev they have."""
@@ -125,7 +125,7 @@ class StandIns:
     async def _have_visitors(self, devices: int) -> Launcher:
         """Find or start the visitors' stand-in for a node's /dev; raises OSError, SsiError."""
         if devices not in self._visitors:
-            program = Program([], {}, cwd=home_folder(devices), visitors=bool(features.MOUNTS))
+            program = Program([], {}, cwd=home_directory(devices), visitors=bool(features.MOUNTS))
             self._visitors[devices] = await self._start(
                 self._launcher, f"{VISITORS}{devices}", program
             )
@@ -133,9 +133,9 @@ class StandIns:
 
     async def take_over(self) -> None:
         """Take over the previous ssid's stand-ins."""
-        self._folder.mkdir(mode=0o700, exist_ok=True)
+        self._directory.mkdir(mode=0o700, exist_ok=True)
         await self._launcher.wait_connected()
-        for path in sorted(self._folder.iterdir()):
+        for path in sorted(self._directory.iterdir()):
             client = self._make_client(path)
             try:
                 async with asyncio.timeout(START_S):
@@ -208,7 +208,7 @@ class StandIns:
             leader.users.add(user)
 
     def _is_here(self, group: int, session: int) -> bool:
-        """Tell whether processes have brought a group here, without a stand-in of its leader."""
+        """Return whether processes have brought a group here, without a stand-in of its leader."""
         members = [] if group in self._all else list_group(group)
         return any(session_of(pid) == session for pid in members)
 
@@ -250,7 +250,7 @@ class StandIns:
 
     async def _start(self, launcher: Launcher, name: str, program: Program) -> Launcher:
         """Start a stand-in, and return its client; raises OSError, SsiError."""
-        path, key = self._folder / name, PREFIX + name
+        path, key = self._directory / name, PREFIX + name
         path.unlink(missing_ok=True)
         client = self._make_client(path)
         try:
@@ -264,17 +264,17 @@ class StandIns:
         except (OSError, SsiError) as error:
             client.close()
             _kill(launcher.pid_of(key))
-            await self._wait_end(launcher, key, within_s=KILLED_S)
+            await self._wait_end(launcher, key, timeout_s=KILLED_S)
             if isinstance(error, TimeoutError):
                 raise SsiError(f"stand-in {name} does not answer") from error
             raise
         return client
 
     @staticmethod
-    async def _wait_end(parent: Launcher, key: str, *, within_s: float) -> bool:
+    async def _wait_end(parent: Launcher, key: str, *, timeout_s: float) -> bool:
         """Wait for a stand-in's end, and have `parent` forget the key; False on a timeout."""
         try:
-            async with asyncio.timeout(within_s):
+            async with asyncio.timeout(timeout_s):
                 await parent.wait(key)
         except TimeoutError:
             return False
@@ -310,17 +310,17 @@ class StandIns:
             one.ending = None
         one.client.end()
         parent, key = self.parent_of(one.above, one.devices), f"{PREFIX}{one.pid}"
-        if not await self._wait_end(parent, key, within_s=END_S):
+        if not await self._wait_end(parent, key, timeout_s=END_S):
             logger.warning("stand-in %d does not end, and is killed", one.pid)
             _kill(parent.pid_of(key))
-            if not await self._wait_end(parent, key, within_s=KILLED_S):
+            if not await self._wait_end(parent, key, timeout_s=KILLED_S):
                 logger.error("stand-in %d cannot be killed", one.pid)
                 self._consider(one)
                 return
         # Close only now: a stand-in whose replies stay unread may lose ssid's request.
         one.client.close()
         del self._all[one.pid]
-        (self._folder / str(one.pid)).unlink(missing_ok=True)
+        (self._directory / str(one.pid)).unlink(missing_ok=True)
         if one.above:
             one.above.users.discard(one)
             self._consider(one.above)
@@ -356,7 +356,7 @@ class StandIns:
         if one.ending:
             one.ending.cancel()
             one.ending = None
-        (self._folder / str(pid)).unlink(missing_ok=True)
+        (self._directory / str(pid)).unlink(missing_ok=True)
         return one, f"{PREFIX}{pid}"
 
     async def _end_unused_below(self, one: StandIn) -> None:
@@ -368,7 +368,7 @@ class StandIns:
     def open_again(self, one: StandIn) -> int:
         """Return a new socket for a stand-in whose process cannot be restored."""
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
-            listener.bind(os.fspath(self._folder / str(one.pid)))
+            listener.bind(os.fspath(self._directory / str(one.pid)))
             listener.listen()
             return listener.detach()
 
@@ -377,7 +377,7 @@ class StandIns:
         await self._in_turn(self._take_back(one, children))
 
     async def _take_back(self, one: StandIn, children: Mapping[str, int]) -> None:
-        one.client = self._make_client(self._folder / str(one.pid))
+        one.client = self._make_client(self._directory / str(one.pid))
         async with asyncio.timeout(START_S):
             await one.client.connect()
         # The kernel may still report ssid as the socket's listener.

@@ -8,7 +8,7 @@ import { on, picture } from "./state.js";
 import { openTerminal } from "./terminals.js";
 
 const MAX_CHIPS = 12;
-const BUSY = 10; // per cent of a processor
+const BUSY = 10; // per cent of a CPU
 
 function showChip(chip, process) {
   const name = process.command.split(/:? /)[0].split("/").pop().slice(0, 16);

@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Operations on pipes, sockets, IPC objects, memory and processes: a table of cases.
+
+Inside one node, a case runs in the session and outside, where the kernel works alone. Between
+nodes, the object or the other end is on node 2, and the baseline is usually TCP.
+"""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.rows import count_rounds, report
+from bench.setting import running
+from support.clusters import Cluster
+
+DIRECTORY = "/root/bench"
+SSH = "ssh -p 2222 -o BatchMode=yes -o StrictHostKeyChecking=accept-new 192.168.50.2"
+SET_UP_SSH = """
+mkdir -p -m 700 /root/.ssh /run/sshd
+ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
+ssh-keygen -q -A
+/usr/sbin/sshd -p 2222 -o ListenAddress=192.168.50.2 -o UsePAM=no
+"""
+
+
+class Probe(NamedTuple):
+    """A function of probes.py with its arguments, and the node of its partner."""
+
+    words: str
+    node: int = 1
+    outside: bool = False
+
+
+class Case(NamedTuple):
+    """A row: our probe and the baseline's."""
+
+    what: str
+    unit: str
+    ours: Probe
+    baseline: str
+    theirs: Probe
+    in_table: bool = False
+
+
+def inside(what: str, words: str, unit: str = "µs", *, in_table: bool = False) -> Case:
+    """Return a case that compares the session with the ramdisk."""
+    theirs = Probe(words, outside=True)
+    return Case(f"one node: {what}", unit, Probe(words), "outside the session", theirs, in_table)
+
+
+def between(
+    what: str, words: str, unit: str = "µs", beside: tuple[str, Probe] | None = None,
+    *, in_table: bool = False,
+) -> Case:  # fmt: skip
+    """Return a case whose partner is on node 2."""
+    beside = beside or (TCP_STREAM if unit == "MB/s" else TCP_TRIP)
+    return Case(f"two nodes: {what}", unit, Probe(words, 2), *beside, in_table)
+
+
+def with_home(what: str, words: str, unit: str = "µs", *, in_table: bool = False) -> Case:
+    """Return a case that compares two nodes with one."""
+    return between(what, words, unit, ("on one node", Probe(words)), in_table=in_table)
+
+
+TCP_TRIP = "TCP round trip", Probe("round_trip tcp", 2)
+TCP_STREAM = "TCP stream", Probe("send tcp", 2)
+TCP_PAGES = "TCP stream of such pieces", Probe("send tcp 4096", 2)
+TCP_CONNECT = "TCP connect", Probe("connect_close tcp", 2)
+TRUE = "`true`", Probe("run true")
+SSH_TRUE = "`ssh node2 true`", Probe(f"run {SSH} true")
+UNWATCHED = "nobody watches", Probe("write_files")
+
+# fmt: off
+CASES = (
+    inside("getpid", "getpid", in_table=True),
+    inside("read of 64 bytes", "read_file"),
+    inside("open and close", "open_close /dev/null"),
+    inside("fork, exit and wait of Python", "fork"),
+    inside("kill of oneself", "kill_self"),
+    inside("pipe, round trip", "round_trip pipe"),
+    inside("pipe, stream", "send pipe", "MB/s", in_table=True),
+    inside("FIFO, round trip", "round_trip fifo"),
+    inside("FIFO, stream", "send fifo", "MB/s"),
+    inside("FIFO, open and close", "open_close there", in_table=True),
+    inside("Unix socket, connect", "connect_close unix"),
+    inside("Unix socket, round trip", "round_trip unix"),
+    inside("Unix socket, stream", "send unix", "MB/s"),
+    inside("semop", "ipc_call sem", in_table=True),
+    inside("semop with SEM_UNDO", "ipc_call undo"),
+    inside("semctl GETVAL", "ipc_call getval"),
+    inside("msgsnd or msgrcv", "ipc_call msg"),
+    inside("mq_send or mq_receive", "ipc_call mq"),
+    inside("msgget of an existing queue", "ipc_call get"),
+    inside("System V semaphores, round trip", "ipc_turn sem"),
+    inside("System V queues, round trip", "ipc_turn msg"),
+    inside("private queue, created and removed", "make_queue 0"),
+    inside("queue with a key, created and removed", "make_queue 77", in_table=True),
+    inside("mq_open and mq_unlink", "make_posix_queue"),
+    inside("POSIX semaphores, round trip", "semaphore turn"),
+    inside("sem_post without a waiter", "semaphore post"),
+    inside("/dev/shm, first write", "fill_shm 1", "MB/s"),
+    inside("/dev/shm, second write", "fill_shm 2", "MB/s"),
+    inside("/dev/shm, file created and removed", "make_shm"),
+    inside("segment, first write", "fill_segment", "MB/s"),
+    inside("shmat and shmdt", "attach_segment"),
+    inside("private segment, created, attached and removed", "make_segment 0"),
+    inside("segment with a key, created, attached and removed", "make_segment 77"),
+    Case("one node: file written in a watched directory", "µs", Probe("write_files watched"),
+         *UNWATCHED),
+    between("`onnode 2 true`", "run onnode 2 true", "ms", TRUE, in_table=True),
+    between("`onnode 2 true`", "run onnode 2 true", "ms", SSH_TRUE, in_table=True),
+    between("kill", "kill", in_table=True),
+    between("pipe to `onnode`, stream", "send pipe", "MB/s", in_table=True),
+    between("pipe from `onnode`, stream", "receive pipe", "MB/s"),
+    between("FIFO, write", "call_fifo write", in_table=True),
+    between("FIFO, read", "call_fifo read"),
+    between("FIFO, ioctl", "call_fifo ioctl"),
+    between("FIFO, round trip", "round_trip fifo"),
+    between("FIFO, stream", "send fifo", "MB/s"),
+    between("FIFO, stream of 4 KiB pieces", "send fifo 4096", "MB/s", TCP_PAGES),
+    between("device, read", "read_device"),
+    between("Unix socket, connect", "connect_close unix", "ms", TCP_CONNECT, in_table=True),
+    between("Unix socket, round trip", "round_trip unix", in_table=True),
+    between("Unix socket, stream", "send unix", "MB/s", in_table=True),
+    between("semop", "ipc_call sem", in_table=True),
+    between("semop with SEM_UNDO", "ipc_call undo"),
+    between("semctl GETVAL", "ipc_call getval"),
+    between("msgsnd or msgrcv", "ipc_call msg"),
+    between("mq_send or mq_receive", "ipc_call mq"),
+    between("System V queues, round trip", "ipc_turn msg"),
+    between("POSIX semaphores, round trip", "semaphore turn", "ms", in_table=True),
+    between("polled word of a segment, round trip", "word_turn", "ms"),
+    with_home("terminal after a move, write", "left_behind terminal write", in_table=True),
+    with_home("terminal after a move, read", "left_behind terminal read"),
+    with_home("pipe after a move, write", "left_behind pipe write"),
+    with_home("pipe after a move, read", "left_behind pipe read"),
+    with_home("inotify, from a new file to its notice", "notice", "ms", in_table=True),
+    between("file written in a watched directory", "write_files watched", "µs", UNWATCHED,
+            in_table=True),
+)
+# fmt: on
+
+
+def install_probes(cluster: Cluster) -> None:
+    """Put probes.py on the root, with its FIFOs and directories."""
+    script = f"mkdir {DIRECTORY}; cd {DIRECTORY}; mkfifo there back; mkdir ours theirs files"
+    source = Path(__file__).with_name("probes.py").read_bytes()
+    cluster.run(1, "sh", "-ec", f"{script}; cat >probes.py", given=source)
+
+
+def measure(cluster: Cluster, probe: Probe) -> float:
+    """Run a probe on node 1; return its figure."""
+    path = f"{'/sysroot' * probe.outside}{DIRECTORY}/probes.py"
+    argv = "python3", path, str(probe.node), *probe.words.split()
+    done = cluster.try_run(1, *argv, ramdisk=probe.outside, timeout_s=60)
+    if done.status:
+        raise SystemExit(f"{probe} has failed with status {done.status}: {done.err}")
+    return float(done.out)
+
+
+def main() -> None:
+    """Run the rounds on a cluster of two."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--all", action="store_true", help="also the cases that the table omits")
+    parser.add_argument("words", nargs="*", help="only the cases with one of these in their name")
+    args = parser.parse_args()
+    cases = [case for case in CASES if args.all or case.in_table]
+    if args.words:
+        cases = [case for case in CASES if any(word in case.what for word in args.words)]
+    if not cases:
+        parser.error("no case has such a name")
+    found: dict[Probe, list[float]] = {
+        one: [] for case in cases for one in (case.ours, case.theirs)
+    }
+    with running(2, "-m", "256") as cluster:
+        install_probes(cluster)
+        cluster.run(2, "sh", "-ec", SET_UP_SSH)
+        for number in count_rounds(args.rounds):
+            # The first probe after a pause is slower, so the order alternates.
+            for probe in reversed(found) if number % 2 else found:
+                found[probe].append(measure(cluster, probe))
+    for what, unit, ours, baseline, theirs, in_table in cases:
+        report(what, unit, found[ours], baseline, found[theirs], in_table=in_table)
+
+
+if __name__ == "__main__":
+    main()

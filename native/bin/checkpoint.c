@@ -1,0 +1,159 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * checkpoint: saves a process into a file.
+ *
+ * ssid holds, copies and describes the process. checkpoint alone opens, writes and names the file,
+ * with the caller's rights. The file gets its name only when all data is on disk.
+ */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "../lib/local.h"
+#include "saved.h"
+
+static const char NAME[] = "checkpoint";
+
+static struct local_frame frame;
+static int target = -1;
+static char path[PATH_MAX], partial[PATH_MAX + 16];
+
+static void remove_partial(void)
+{
+	if (target >= 0)
+		(void)unlink(partial);
+}
+
+/* Removes the partial file, then dies of the signal. */
+static void die(int number)
+{
+	remove_partial();
+	(void)signal(number, SIG_DFL);
+	(void)raise(number);
+}
+
+/* Returns 0 or an errno. */
+static int begin_file(const char *name)
+{
+	static const int ENDS[] = { SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGPIPE, SIGXFSZ };
+	struct stat there;
+
+	if (strlen(name) >= sizeof(path))
+		return ENAMETOOLONG;
+	(void)strcpy(path, name);
+	/* A device, say, is not to be replaced. */
+	if (!stat(path, &there) && !S_ISREG(there.st_mode))
+		return S_ISDIR(there.st_mode) ? EISDIR : EEXIST;
+	(void)snprintf(partial, sizeof(partial), "%s.XXXXXX", path);
+	/* Only the owner may read the file: the process's memory may be secret. */
+	target = mkostemp(partial, O_CLOEXEC);
+	if (target < 0)
+		return errno;
+	for (size_t i = 0; i < sizeof(ENDS) / sizeof(ENDS[0]); i++)
+		if (signal(ENDS[i], die) == SIG_IGN)
+			(void)signal(ENDS[i], SIG_IGN);
+	return 0;
+}
+
+static int write_file(void)
+{
+	const unsigned char *next = frame.data;
+	size_t left = frame.length;
+
+	while (left) {
+		const ssize_t written = write(target, next, left);
+
+		if (written < 0 && errno == EINTR)
+			continue;
+		if (written < 0)
+			return errno;
+		next += written;
+		left -= (size_t)written;
+	}
+	return 0;
+}
+
+static int sync_directory(void)
+{
+	char copy[PATH_MAX];
+	int directory, failure;
+
+	(void)strcpy(copy, path);
+	directory = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (directory < 0)
+		return 0;	/* the caller may have write permission without read permission */
+	failure = fsync(directory) ? errno : 0;
+	close(directory);
+	return failure;
+}
+
+/* Returns 0 or an errno. */
+static int keep_file(void)
+{
+	if (target < 0)
+		return EPROTO;
+	if (fsync(target) || rename(partial, path))
+		return errno;
+	close(target);
+	target = -1;
+	return sync_directory();
+}
+
+/* Carries out ssid's order for the file; returns 0 or an errno. */
+static int obey(int connection)
+{
+	const char *words = (const char *)frame.data;
+	int failure = 0;
+
+	if (!strncmp(words, SAVED_OPEN, strlen(SAVED_OPEN)))
+		failure = begin_file(words + strlen(SAVED_OPEN));
+	else if (!strcmp(words, SAVED_KEEP))
+		failure = keep_file();
+	else
+		return 0;
+	if (!failure)
+		(void)saved_report(connection, 0);
+	return failure;
+}
+
+/* Returns the exit status after the last frame, else SAVED_CONTINUES. */
+static int take_frame(int connection)
+{
+	int failure;
+
+	if (frame.kind == LOCAL_STDOUT && target >= 0)
+		failure = write_file();
+	else if (frame.kind == LOCAL_ORDER)
+		failure = obey(connection);
+	else
+		return saved_take(&frame);
+	if (!failure)
+		return SAVED_CONTINUES;
+	(void)dprintf(STDERR_FILENO, "%s: %s: %s\n", NAME, path, strerror(failure));
+	return SAVED_FAILED;
+}
+
+int main(int argc, char **argv)
+{
+	int status = SAVED_CONTINUES;
+	const int connection = saved_open(NAME, argv, &frame, &status);
+
+	(void)argc;
+	while (status == SAVED_CONTINUES) {
+		status = take_frame(connection);
+		if (status == SAVED_CONTINUES && local_receive(connection, &frame)) {
+			(void)dprintf(STDERR_FILENO, "%s: the node daemon has ended\n", NAME);
+			status = SAVED_UNAVAILABLE;
+		}
+	}
+	remove_partial();
+	return status;
+}

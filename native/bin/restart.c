@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * restart: resumes a saved process as its child, and ends as the child does.
+ *
+ * restart is set-user-ID root for one call, which makes a child with a PID that ssid chooses. The
+ * child executes homecoming, which asks ssid for the process to become. restart opens the file with
+ * the caller's rights, and ssid checks the contents.
+ */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
+#include <linux/sched.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "../lib/local.h"
+#include "saved.h"
+
+#define HOMECOMING "/usr/lib/ssi/homecoming"
+
+enum { NOT_EXECUTABLE = 126, CHUNK = 32 * 1024 };
+
+static const char NAME[] = "restart";
+
+static struct local_frame frame;
+static int source = -1, connection = -1;
+static size_t credit = LOCAL_WINDOW;
+static pid_t child;
+
+static int complain(const char *what, const char *why)
+{
+	(void)dprintf(STDERR_FILENO, "%s: %s%s%s\n", NAME, what, why ? ": " : "", why ? why : "");
+	return SAVED_FAILED;
+}
+
+/* -- before the process runs ------------------------------------------------------------------ */
+
+/* Sends as many bytes as the credit allows; if ssid stops reading, ssid reports the reason. */
+static void send_file(void)
+{
+	static char data[CHUNK];
+
+	while (source >= 0 && credit) {
+		const ssize_t got = read(source, data, credit < CHUNK ? credit : CHUNK);
+
+		if (got < 0 && errno == EINTR)
+			continue;
+		if (got <= 0) {
+			close(source);
+			source = -1;
+			(void)local_send_frame(connection, LOCAL_END_OF_STDIN, NULL, 0);
+		} else if (local_send_frame(connection, LOCAL_STDIN, data, (size_t)got)) {
+			close(source);
+			source = -1;
+		} else {
+			credit -= (size_t)got;
+		}
+	}
+}
+
+static int open_file(const char *path)
+{
+	struct stat file;
+
+	source = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+	if (source < 0 || fstat(source, &file))
+		return complain(path, strerror(errno));
+	if (!S_ISREG(file.st_mode))
+		return complain(path, "is no file");
+	return SAVED_CONTINUES;
+}
+
+static void become(const char *move)
+{
+	char *const arguments[] = { (char *)(uintptr_t)HOMECOMING, (char *)(uintptr_t)move, NULL }; // NOLINT
+	char *const none[] = { NULL };
+
+	(void)execve(HOMECOMING, arguments, none);
+	_exit(NOT_EXECUTABLE);
+}
+
+/* Makes the child, and drops root's rights for good; returns 0 or an errno. */
+static int make_child(pid_t pid, const char *move)
+{
+	const uid_t user = getuid();
+	struct clone_args args = {
+		.exit_signal = SIGCHLD, .set_tid = (uint64_t)(uintptr_t)&pid, .set_tid_size = 1,
+	};
+	long made;
+	int failure;
+
+	if (setresuid((uid_t)-1, 0, (uid_t)-1))
+		return EPERM;
+	made = syscall(SYS_clone3, &args, sizeof(args));
+	failure = errno;
+	if (made == 0)
+		become(move);
+	if (setresuid(user, user, user))
+		_exit(SAVED_FAILED);
+	if (made < 0)
+		return failure;
+	child = (pid_t)made;
+	return 0;
+}
+
+/* Returns the exit status, or SAVED_CONTINUES to continue. */
+static int obey(void)
+{
+	char *words = (char *)frame.data, *end;
+
+	if (!strncmp(words, SAVED_OPEN, strlen(SAVED_OPEN)))
+		return open_file(words + strlen(SAVED_OPEN));
+	if (!strncmp(words, SAVED_START, strlen(SAVED_START)) && !child) {
+		const long pid = strtol(words + strlen(SAVED_START), &end, 10);
+
+		if (*end == ' ')
+			(void)saved_report(connection, make_child((pid_t)pid, end + 1));
+	}
+	return SAVED_CONTINUES;
+}
+
+/* Takes one frame; returns the exit status, or SAVED_CONTINUES to continue. */
+static int take_frame(void)
+{
+	if (frame.kind == LOCAL_CREDIT)
+		credit += local_number(&frame);
+	return frame.kind == LOCAL_ORDER ? obey() : saved_take(&frame);
+}
+
+/* Returns 0 once the process runs, else the exit status. */
+static int follow(void)
+{
+	for (;;) {
+		const int status = take_frame();
+
+		if (status != SAVED_CONTINUES)
+			return status;
+		send_file();
+		if (local_receive(connection, &frame)) {
+			/* The child may run or be killed: its wait status will show which. */
+			if (child)
+				return 0;
+			(void)complain("the node daemon has ended", NULL);
+			return SAVED_UNAVAILABLE;
+		}
+	}
+}
+
+/* -- while the process runs ------------------------------------------------------------------- */
+
+/* restart forwards these signals to the child. */
+static const int RELAYED[] = { SIGTERM, SIGHUP, SIGINT, SIGQUIT, SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH };
+static const int STOPS[] = { SIGTSTP, SIGTTIN, SIGTTOU };
+
+static void block(sigset_t *set)
+{
+	sigset_t all;
+
+	sigemptyset(set);
+	sigaddset(set, SIGCHLD);
+	sigaddset(set, SIGCONT);
+	for (size_t i = 0; i < sizeof(RELAYED) / sizeof(RELAYED[0]); i++)
+		sigaddset(set, RELAYED[i]);
+	all = *set;
+	/* Stop signals are for the child, in the same group; restart stops after the child. */
+	for (size_t i = 0; i < sizeof(STOPS) / sizeof(STOPS[0]); i++)
+		sigaddset(&all, STOPS[i]);
+	(void)sigprocmask(SIG_BLOCK, &all, NULL);
+}
+
+/* Stops or ends by a signal, blocked or not; returns when we are continued. */
+static void raise_signal(int number)
+{
+	sigset_t one;
+
+	sigemptyset(&one);
+	sigaddset(&one, number);
+	(void)raise(number);
+	(void)sigprocmask(SIG_UNBLOCK, &one, NULL);
+	(void)sigprocmask(SIG_BLOCK, &one, NULL);
+}
+
+static void end(int status)
+{
+	const int number = WTERMSIG(status);
+
+	if (WIFEXITED(status))
+		_exit(WEXITSTATUS(status));
+	/* The core, if there is to be one, is the child's. */
+	(void)setrlimit(RLIMIT_CORE, &(struct rlimit){ 0, 0 });
+	(void)signal(number, SIG_DFL);
+	raise_signal(number);
+	_exit(128 + number);
+}
+
+/* Mirrors the child's state changes; returns whether the child has been continued. */
+static bool look(void)
+{
+	bool continued = false;
+	int status;
+
+	while (waitpid(child, &status, WNOHANG | WUNTRACED | WCONTINUED) == child) {
+		continued = WIFCONTINUED(status);
+		if (WIFSTOPPED(status))
+			raise_signal(WSTOPSIG(status));
+		else if (!continued)
+			end(status);
+	}
+	return continued;
+}
+
+static _Noreturn void accompany(void)
+{
+	sigset_t set;
+	siginfo_t info;
+
+	block(&set);
+	for (;;) {
+		const bool continued = look();
+		const int number = sigwaitinfo(&set, &info);
+
+		if (number < 0 || number == SIGCHLD)
+			continue;
+		/* A terminal's signal already goes to the whole group. */
+		if (info.si_code == SI_KERNEL || (number == SIGCONT && (continued || look())))
+			continue;
+		(void)kill(child, number);
+	}
+}
+
+int main(int argc, char **argv)
+{
+	int status = SAVED_FAILED;
+
+	/* The caller may ignore SIGCHLD, and restart would then miss the child's status. */
+	(void)signal(SIGCHLD, SIG_DFL);
+	/* Drop root's rights until make_child needs them. */
+	if (setresuid((uid_t)-1, getuid(), (uid_t)-1) || argc < 1)
+		return SAVED_FAILED;
+	for (int fd = 0; fd <= STDERR_FILENO; fd++)
+		if (fcntl(fd, F_GETFD) < 0 && open("/dev/null", O_RDWR) != fd)
+			return SAVED_FAILED;
+	connection = saved_open(NAME, argv, &frame, &status);
+	if (connection < 0)
+		return status;
+	status = follow();
+	close(connection);
+	if (!child || status) {
+		if (child)
+			(void)kill(child, SIGKILL);
+		return status;
+	}
+	accompany();
+}

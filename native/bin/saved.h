@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * ssid's orders to checkpoint and restart, in frames of kind ORDER. The programs answer with a
+ * REPORT of four bytes: 0 or an errno. ssi.node.daemon.applets.saved is the same in Python.
+ */
+#ifndef SSI_SAVED_H
+#define SSI_SAVED_H
+
+#include "../lib/local.h"
+
+#define SAVED_OPEN "open "   /* and a path: begin to write, or to read, that file */
+#define SAVED_KEEP "keep"    /* the file is complete */
+#define SAVED_START "start " /* and a PID and a move: make the child to restore into */
+
+enum { SAVED_FAILED = 1, SAVED_UNAVAILABLE = 69, SAVED_CONTINUES = -1 };
+
+int saved_report(int connection, int failure);
+/* Sends the request; returns the connection, or prints an error, sets *status and returns -1. */
+int saved_open(const char *name, char **argv, struct local_frame *first, int *status);
+/* Takes a frame that concerns no file; returns the exit status, SAVED_CONTINUES before the end. */
+int saved_take(const struct local_frame *frame);
+
+#endif

@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * A question to ssid about a move, and the answer (move.h). The answer may carry the words of a
+ * program: its arguments and variables.
+ */
+#ifndef SSI_CLIENT_H
+#define SSI_CLIENT_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/types.h>
+
+#include "move.h"
+
+struct answer {
+	union {
+		struct move_answer head;
+		char bytes[MOVE_MAX];
+	} packet;
+	size_t size;
+	int fd; /* the answer's descriptor, closed by an exec; -1 for none */
+};
+
+/* Enough for a ghost, with the two NULLs. */
+enum { GHOST_ARGS = 12 };
+
+#pragma GCC visibility push(hidden)
+/* Returns whether a daemon has answered; `id` may be NULL. */
+bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *answer);
+/*
+ * Points `words` at the answer's words: the arguments, a NULL, the variables, and a NULL. Returns
+ * where the variables begin, NULL if the words are incomplete or exceed `room`.
+ */
+char **unpack_argv(struct answer *answer, char **words, size_t room);
+#pragma GCC visibility pop
+
+#endif

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+#define _GNU_SOURCE
+#include "unlinked.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/sendfile.h>
+#include <sys/syscall.h>
+#include <sys/types.h>
+#include <sys/vfs.h>
+#include <unistd.h>
+
+/* A path that stands for such a file, with its handle in hexadecimal digits (src/ssi/node/migration/files/unlinked.py).
+ */
+#define BY_HANDLE ".ssi-handle:"
+/* A path with the decimal number of its inode before it. */
+#define BY_INODE ".ssi-inode:"
+
+enum {
+	ROOT_KIND = 0x01161970, /* GFS2, to statfs() */
+	UNLINKED = 12,		/* a handle's type: image/kernel/patches/gfs2-open-unlinked.patch */
+	MOST_HANDLE = 64,
+	HEXADECIMAL = 16,
+	TRIES = 1000,
+	AGAIN_US = 10000,
+};
+
+bool is_by_handle(const char *path)
+{
+	return !strncmp(path, BY_HANDLE, sizeof(BY_HANDLE) - 1);
+}
+
+static int digit_of(char digit)
+{
+	static const char digits[] = "0123456789abcdef";
+	const char *found = digit ? strchr(digits, digit) : NULL;
+
+	return found ? (int)(found - digits) : -1;
+}
+
+int open_by_handle(const char *path, int flags)
+{
+	union {
+		struct file_handle head;
+		unsigned char room[sizeof(struct file_handle) + MOST_HANDLE];
+	} handle = { .head.handle_type = UNLINKED };
+	int mount, opened, failure;
+
+	errno = EINVAL;
+	for (const char *digits = path + sizeof(BY_HANDLE) - 1; digits[0]; digits += 2) {
+		const int high = digit_of(digits[0]), low = digit_of(digits[1]);
+
+		if (high < 0 || low < 0 || handle.head.handle_bytes >= MOST_HANDLE)
+			return -1;
+		handle.head.f_handle[handle.head.handle_bytes++] = (unsigned char)(high * HEXADECIMAL + low);
+	}
+	mount = open("/", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+	if (mount < 0)
+		return -1;
+	/* GFS2 says ESTALE also while a node that has closed the file tries to free it, for 5 s at most. */
+	for (int tries = 1;; tries++) {
+		opened = open_by_handle_at(mount, &handle.head, flags & ~(O_TMPFILE | O_CREAT | O_EXCL | O_TRUNC));
+		if (opened >= 0 || errno != ESTALE || tries == TRIES)
+			break;
+		(void)usleep(AGAIN_US);
+	}
+	failure = errno;
+	(void)close(mount);
+	errno = failure;
+	return opened;
+}
+
+bool is_by_inode(const char *path)
+{
+	return !strncmp(path, BY_INODE, sizeof(BY_INODE) - 1);
+}
+
+int open_by_inode(const char *path, int flags)
+{
+	char *name;
+	const unsigned long long inode = strtoull(path + sizeof(BY_INODE) - 1, &name, 10);
+	const int opened = open(name, flags, 0);
+	struct stat64 file;
+
+	if (opened < 0 || (!fstat64(opened, &file) && file.st_ino == inode))
+		return opened;
+	(void)close(opened);
+	errno = ESTALE;
+	return -1;
+}
+
+static bool is_unlinked(int fd, const struct stat64 *file)
+{
+	struct statfs system;
+
+	return S_ISREG(file->st_mode) && !file->st_nlink && !fstatfs(fd, &system) && system.f_type == ROOT_KIND;
+}
+
+void hide_content(int fd, struct stat64 *file)
+{
+	if (!is_unlinked(fd, file))
+		return;
+	file->st_size = 0;
+	file->st_blocks = 0;
+}
+
+/* CRIU copies a file of size 0 up to its end: an unlinked file ends at once. */
+ssize_t sendfile64(int to, int from, off64_t *offset, size_t size)
+{
+	struct stat64 file;
+
+	if (!fstat64(from, &file) && is_unlinked(from, &file))
+		return 0;
+	return syscall(SYS_sendfile, to, from, offset, size, 0, 0);
+}

@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * joins: loaded into corosync, which must not give up a new ring before all members have it.
+ *
+ * A ring's recovery takes about five rotations of the token, and the members end it one after the
+ * other. A member that has ended it starts the next ring as soon as it hears a joiner. For the
+ * other members, that member's join has two fatal outcomes:
+ *
+ * - They have another former ring than that member. So they seem to have left and come back, and
+ *   dlm_controld has them killed.
+ * - If they read the join while they hold the token (totemudp_recv_flush), corosync aborts:
+ *   "orf_token_rtr: Assertion `range < QUEUE_RTR_ITEMS_SIZE_MAX' failed".
+ *
+ * So corosync gets no packet that would end a ring during the ring's first rotations. Joiners
+ * repeat their packets. The structures are the beginnings of those in exec/totemsrp.c.
+ */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+enum { MAGIC = 0xC070, ROTATIONS = 10 };
+enum { TOKEN, MULTICAST, MERGE, JOIN };
+
+struct ring {
+	uint32_t first_node;
+	uint64_t number;
+} __attribute__((packed));
+
+struct packet {
+	uint16_t magic;
+	uint8_t version, type, encapsulated;
+	uint32_t sender, receiver;
+	union {
+		struct {
+			uint32_t message, hop, received, received_by;
+			struct ring ring;
+			uint32_t backlog, flow, recovers;
+		} token;
+		struct {
+			uint32_t sender, message, own_message;
+			struct ring ring;
+		} multicast;
+	};
+} __attribute__((packed));
+
+/* The newest ring, its last token, and the rotations for which the ring is still protected. */
+static struct ring ring;
+static uint32_t hop;
+static int rotations;
+
+/* Copies the beginning of a message; returns whether that is a packet of the ring's protocol. */
+static bool parse(const struct msghdr *message, ssize_t size, struct packet *packet)
+{
+	size_t length = sizeof(*packet);
+
+	if (size <= 0)
+		return false;
+	if (length > (size_t)size)
+		length = (size_t)size;
+	if (length > message->msg_iov->iov_len)
+		return false;
+	memset(packet, 0, sizeof(*packet));
+	memcpy(packet, message->msg_iov->iov_base, length);
+	return packet->magic == MAGIC;
+}
+
+static void count_rotation(const struct packet *packet)
+{
+	if (packet->token.ring.number > ring.number) {
+		ring = packet->token.ring;
+		rotations = ROTATIONS;
+	} else if (packet->token.ring.number < ring.number) {
+		return;
+	} else if (rotations && packet->token.hop != hop) {
+		rotations = packet->token.recovers ? ROTATIONS : rotations - 1;
+	}
+	hop = packet->token.hop;
+}
+
+static bool ends_ring(const struct packet *packet)
+{
+	if (packet->type == MULTICAST)
+		return packet->multicast.ring.number != ring.number ||
+		       packet->multicast.ring.first_node != ring.first_node;
+	/* A join without a sender says that a member is dead, so the ring is broken anyway. */
+	return packet->type == MERGE || (packet->type == JOIN && packet->sender);
+}
+
+ssize_t recvmsg(int fd, struct msghdr *message, int flags)
+{
+	const ssize_t size = syscall(SYS_recvmsg, fd, message, flags);
+	struct packet packet;
+
+	if (!parse(message, size, &packet))
+		return size;
+	if (packet.type == TOKEN)
+		count_rotation(&packet);
+	if (!rotations || !ends_ring(&packet))
+		return size;
+	errno = EAGAIN;
+	return -1;
+}
+
+/* A corosync that sends a join has given up its ring, for example after the token's loss. */
+ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
+{
+	const ssize_t size = syscall(SYS_sendmsg, fd, message, flags);
+	struct packet packet;
+
+	if (parse(message, size, &packet) && packet.type == JOIN)
+		rotations = 0;
+	return size;
+}

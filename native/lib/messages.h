@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * The messages of SOCK_DGRAM and SOCK_SEQPACKET sockets as a byte stream: each message's length (a
+ * uint32_t), then its data. So an empty message differs from the end of the stream.
+ * image/kernel/patches/unix-forwarder.patch defines the result of poll() with POLLMSG on them.
+ */
+#ifndef SSI_MESSAGES_H
+#define SSI_MESSAGES_H
+
+#include <poll.h>
+#include <stdint.h>
+#include <sys/types.h>
+
+#include "buffer.h"
+
+#ifndef SO_SNDBUFFORCE
+#define SO_SNDBUFFORCE 32
+#endif
+
+enum {
+	MESSAGE_HEAD = sizeof(uint32_t),
+	MESSAGE_MOST = 1024 * 1024, /* bytes */
+	/* The events to poll for together with POLLMSG. */
+	MESSAGES_WAIT = POLLPRI,
+	MESSAGES_REFUSED = POLLRDBAND, /* the peer receives no more */
+	MESSAGES_TAKEN = POLLWRBAND,   /* the peer has received all messages */
+	MESSAGES_OVER = POLLMSG,       /* for SOCK_DGRAM: the peer has been closed */
+};
+
+short poll_messages(int fd);
+/* Returns the size of the first message with its head; 0 if it is not whole. */
+size_t find_message(const struct buffer *buffer);
+/* Adds a message that waits, and returns its size; 0 if none comes any more, -1 with EAGAIN and others. */
+ssize_t receive_message(struct buffer *buffer, int fd);
+/* Sends the first message, which is whole, and takes it out; as send(). */
+ssize_t send_message(struct buffer *buffer, int fd);
+
+#endif

@@ -1,0 +1,1156 @@
+/* SPDX-License-Identifier: GPL-2.0-or-later */
+/*
+ * switch: the Ethernet switch of one virtual cluster, in user space, without any privilege.
+ *
+ * Standard input is the control socket (SOCK_SEQPACKET), held by the supervisor. Each request on it is
+ * one struct request and is answered by one struct report; a port descriptor travels with its request
+ * (SCM_RIGHTS). Closed ports are reported unasked. When the control socket ends, so does the switch.
+ *
+ * Ports come in three kinds. A node's port is SOCK_SEQPACKET, one Ethernet frame a message (UML's
+ * vec0:transport=fd). A node's uplink is SOCK_STREAM, each frame behind its length as four bytes,
+ * big-endian (passt, and qemu's -netdev stream). The cluster's own ways out are like uplinks: number 0
+ * for packets from the cluster's first address, each other way for another address, or for a
+ * published port.
+ *
+ * Nothing is learnt: node N is 02:00:00:00:00:N and may send from no other address; the gateway is
+ * 02:00:00:00:00:fe, 192.168.50.254, and stands behind each node's own uplink. Another gateway,
+ * 02:00:00:00:00:fd, 192.168.50.253, stands behind the cluster's ways out.
+ *
+ * All nodes send from the cluster's addresses, and one, the director, receives for them from outside. IP
+ * packets from these addresses take the cluster's ways out, whichever gateway they are sent to, and no others
+ * do. Each address has a way of its own: passt sends to the address that it has seen last.
+ *
+ * The switch never blocks: frames that a receiver does not take wait in the port's bounded queue.
+ * The switch drops and counts the excess, and never stops a sender for a slow receiver: one stopped
+ * node would cut every other node off from all peers, and the cluster would lose live members.
+ * (An uplink serves one node alone, and the cluster's ways out the director: there reading does pause.)
+ */
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <errno.h>
+#include <signal.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/prctl.h>
+#include <sys/queue.h>
+#include <sys/random.h>
+#include <sys/socket.h>
+#include <sys/timerfd.h>
+#include <sys/uio.h>
+#include <time.h>
+#include <unistd.h>
+
+enum {
+	CONTROL_FD = STDIN_FILENO,
+	MAX_NODE = 127,
+	NODES = MAX_NODE + 1,
+	GATEWAY = 0xfe,
+	CLUSTER_GATEWAY = 0xfd,
+	TCP = 6,
+	UDP = 17,
+	HEADER_BYTES = 14,
+	IP_BYTES = 20,
+	IP6_BYTES = 40,
+	FRAME_BYTES = 65535 + HEADER_BYTES + 4,	/* the largest IP packet, header, VLAN tag */
+	PREFIX_BYTES = 4,
+	BATCH = 32,
+	EVENTS = 64,
+	QUEUE_BYTES = 1 << 20,	/* of one port: a TCP window and not much more */
+	DELAYED_FRAMES = 1 << 16,
+	DELAYED_BYTES = 64 << 20,
+	PPM = 1000000,
+	LONGEST_DELAY_US = 60 * 1000000,
+};
+
+enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND };
+enum report_kind { DONE = 1, CLOSED, COUNTED };
+enum port_kind { NODE, UPLINK, CLUSTER, PORT_KINDS };
+enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
+
+/*
+ * LINK with node and peer 0 means every pair. CLEAR, GROUP and LINK edit a draft, COMMIT enacts it.
+ * DIRECT: the cluster's director is `node` (0: no director).
+ * PUBLISH: packets from port `peer` (the upper half is the protocol, TCP or UDP) of the cluster
+ * address whose way out is `source` take the cluster's way out `node`.
+ * SOURCE: packets from the cluster address `address` (all zeros: none) take the way out `node`.
+ * SEND: the supervisor's own frame, which follows the request, goes to `node` whatever the faults.
+ */
+struct request {
+	uint32_t kind, port, node;
+	union {
+		struct {
+			uint32_t peer;
+			union {
+				uint32_t drop_ppm, source;
+			};
+			uint32_t delay_us, jitter_us;
+		};
+		unsigned char address[16];	/* an IPv4 address is mapped to IPv6 */
+	};
+	uint32_t zero;
+};
+
+struct counters {
+	uint64_t frames_in, bytes_in, frames_out, bytes_out;
+	uint64_t malformed, spoofed, unknown, faulted, full, held;
+};
+
+struct report {
+	uint32_t kind, port, node, error;
+	struct counters counters;
+};
+
+struct frame {
+	TAILQ_ENTRY(frame) entry;
+	uint64_t due;		/* only for a delayed frame, as are `from` and `to` */
+	unsigned from, to;
+	size_t sent, length;
+	unsigned char bytes[];
+};
+
+TAILQ_HEAD(frames, frame);
+
+struct port {
+	int fd;			/* -1: nothing is plugged in */
+	enum port_kind kind;
+	unsigned node;
+	bool wants_write, paused, unreported;
+	struct frames held;
+	size_t queued;
+	unsigned char *inbox;	/* of an uplink: the beginning of a frame whose end is still to come */
+	size_t inbox_used;
+	struct counters counters;
+};
+
+struct link {
+	uint32_t drop_ppm, delay_us, jitter_us;
+};
+
+struct faults {
+	uint32_t group[NODES];
+	struct link link[NODES][NODES];
+};
+
+static struct port ports[PORT_KINDS][NODES];
+static struct faults draft, active;
+static struct frames delayed = TAILQ_HEAD_INITIALIZER(delayed);	/* the soonest first */
+static size_t delayed_count, delayed_bytes;
+static uint64_t last_due[NODES][NODES], timer_due;
+static unsigned char batch[BATCH][FRAME_BYTES];
+static unsigned director;
+static unsigned char sources[NODES][16];	/* the cluster's addresses, by their ways out */
+/* The ways out of ports that are published, by the way of their address. Most of this is never touched. */
+static unsigned char tcp_uplinks[NODES][1 << 16], udp_uplinks[NODES][1 << 16];
+static unsigned char targets[NODES];	/* the way of the address to which a way leads */
+static unsigned char aliases[NODES][16];	/* the link-local address at which passt has called by a way */
+static unsigned char callers[1 << 16];	/* by which way a UDP port of the host has called last */
+static int epoll_fd, timer_fd;
+static uint64_t random_state;
+static struct report answer;
+static bool answer_waits;
+static uint32_t control_events = EPOLLIN;
+
+static _Noreturn void die(const char *what)
+{
+	fprintf(stderr, "switch: %s: %s\n", what, strerror(errno));
+	exit(1);
+}
+
+static uint64_t now_ns(void)
+{
+	struct timespec now;
+
+	if (clock_gettime(CLOCK_MONOTONIC, &now) < 0)
+		die("clock_gettime");
+	return (uint64_t)now.tv_sec * 1000000000U + (uint64_t)now.tv_nsec;
+}
+
+/* splitmix64: no secret depends on it. */
+static uint32_t random_below(uint32_t bound)
+{
+	uint64_t z = random_state += 0x9e3779b97f4a7c15U;
+
+	z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9U;
+	z = (z ^ (z >> 27)) * 0x94d049bb133111ebU;
+	return (uint32_t)((z ^ (z >> 31)) % bound);
+}
+
+static uint32_t tag_of(const struct port *port)
+{
+	return (uint32_t)port->kind << 8 | port->node;
+}
+
+/* ---- ports ---- */
+
+static void watch(struct port *port)
+{
+	struct epoll_event event = {
+		.events = (port->paused ? 0U : EPOLLIN | EPOLLRDHUP) | (port->wants_write ? EPOLLOUT : 0U),
+		.data.u32 = tag_of(port),
+	};
+
+	if (epoll_ctl(epoll_fd, EPOLL_CTL_MOD, port->fd, &event) < 0)
+		die("epoll_ctl");
+}
+
+static void set_wants_write(struct port *port, bool wanted)
+{
+	if (port->wants_write == wanted)
+		return;
+	port->wants_write = wanted;
+	watch(port);
+}
+
+static void pause_port(struct port *port, bool paused)
+{
+	if (port->fd < 0 || port->paused == paused)
+		return;
+	port->paused = paused;
+	watch(port);
+}
+
+/* Pause or resume the ports that send to this node only. */
+static void pause_senders_to(unsigned node, bool paused)
+{
+	pause_port(&ports[UPLINK][node], paused);
+	for (unsigned way = 0; way < NODES && node == director; way++)
+		pause_port(&ports[CLUSTER][way], paused);
+}
+
+static void choose_director(unsigned node)
+{
+	director = node;
+	pause_senders_to(node, !TAILQ_EMPTY(&ports[NODE][node].held));
+}
+
+static void drop_first(struct port *port)
+{
+	struct frame *frame = TAILQ_FIRST(&port->held);
+
+	TAILQ_REMOVE(&port->held, frame, entry);
+	port->queued -= frame->length;
+	free(frame);
+}
+
+static void unplug(struct port *port)
+{
+	if (port->fd < 0)
+		return;
+	if (close(port->fd) < 0 && errno != EINTR)
+		die("close");
+	port->fd = -1;
+	while (!TAILQ_EMPTY(&port->held))
+		drop_first(port);
+	free(port->inbox);
+	port->inbox = NULL;
+	port->inbox_used = 0;
+	port->wants_write = port->paused = false;
+	if (port->kind != NODE)
+		return;
+	pause_senders_to(port->node, false);
+	if (port->node == director)
+		choose_director(0);
+}
+
+static void lose(struct port *port)
+{
+	unplug(port);
+	port->unreported = true;
+}
+
+static int plug(struct port *port, int fd)
+{
+	const int wanted = port->kind == NODE ? SOCK_SEQPACKET : SOCK_STREAM;
+	struct epoll_event event = { .events = EPOLLIN | EPOLLRDHUP, .data.u32 = tag_of(port) };
+	int type = 0;
+	socklen_t size = sizeof type;
+
+	if (port->fd >= 0)
+		return EEXIST;
+	if (getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &size) < 0)
+		return errno;
+	if (type != wanted)
+		return EPROTOTYPE;
+	if (port->kind != NODE) {
+		port->inbox = malloc(PREFIX_BYTES + FRAME_BYTES);
+		if (!port->inbox)
+			return ENOMEM;
+	}
+	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, fd, &event) < 0) {
+		free(port->inbox);
+		port->inbox = NULL;
+		return errno;
+	}
+	port->fd = fd;
+	port->unreported = false;
+	port->counters = (struct counters){ 0 };
+	return 0;
+}
+
+/* ---- sending ---- */
+
+static struct frame *new_frame(const void *bytes, size_t length, size_t prefix)
+{
+	struct frame *frame = malloc(sizeof *frame + prefix + length);
+
+	if (!frame)
+		return NULL;
+	*frame = (struct frame){ .length = prefix + length };
+	if (prefix) {
+		uint32_t size = htonl((uint32_t)length);
+
+		memcpy(frame->bytes, &size, sizeof size);
+	}
+	memcpy(frame->bytes + prefix, bytes, length);
+	return frame;
+}
+
+static void count_out(struct port *port, size_t bytes)
+{
+	port->counters.frames_out++;
+	port->counters.bytes_out += bytes;
+}
+
+/* Queue a frame that the socket does not take now; a stream has taken `sent` bytes already. */
+static void hold(struct port *port, const struct iovec *part, size_t sent)
+{
+	const size_t prefix = port->kind == NODE ? 0 : PREFIX_BYTES;
+	struct frame *frame = NULL;
+
+	/* The rest of a frame that was begun must follow it, or the stream is out of step for good. */
+	if (sent || port->queued + part->iov_len <= QUEUE_BYTES)
+		frame = new_frame(part->iov_base, part->iov_len, prefix);
+	if (!frame) {
+		port->counters.full++;
+		if (sent)
+			lose(port);
+		return;
+	}
+	frame->sent = sent;
+	TAILQ_INSERT_TAIL(&port->held, frame, entry);
+	port->queued += frame->length;
+	port->counters.held++;
+	set_wants_write(port, true);
+	if (port->kind == NODE)
+		pause_senders_to(port->node, true);
+}
+
+/* Whether a failed send means: later. Anything else costs the one frame; a hangup shows in reading. */
+static bool is_full(int error)
+{
+	return error == EAGAIN || error == EWOULDBLOCK || error == EINTR;
+}
+
+static void send_messages(struct port *port, struct iovec *parts, unsigned count)
+{
+	struct mmsghdr messages[BATCH] = { 0 };
+	unsigned done = 0;
+
+	for (unsigned i = 0; i < count; i++) {
+		messages[i].msg_hdr.msg_iov = &parts[i];
+		messages[i].msg_hdr.msg_iovlen = 1;
+	}
+	while (done < count && TAILQ_EMPTY(&port->held)) {
+		int sent = sendmmsg(port->fd, messages + done, count - done, MSG_DONTWAIT | MSG_NOSIGNAL);
+
+		for (int i = 0; i < sent; i++)
+			count_out(port, parts[done + (unsigned)i].iov_len);
+		if (sent > 0)
+			done += (unsigned)sent;
+		else if (is_full(errno))
+			hold(port, &parts[done++], 0);
+		else {
+			port->counters.full++;
+			done++;
+		}
+	}
+	for (; done < count; done++)
+		hold(port, &parts[done], 0);
+}
+
+static void send_stream(struct port *port, struct iovec *part)
+{
+	uint32_t size = htonl((uint32_t)part->iov_len);
+	struct iovec whole[2] = { { &size, sizeof size }, *part };
+	struct msghdr message = { .msg_iov = whole, .msg_iovlen = 2 };
+	ssize_t sent = 0;
+
+	if (TAILQ_EMPTY(&port->held)) {
+		sent = sendmsg(port->fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
+		if (sent < 0 && !is_full(errno)) {
+			port->counters.full++;
+			return;
+		}
+	}
+	if (sent == (ssize_t)(PREFIX_BYTES + part->iov_len))
+		count_out(port, part->iov_len);
+	else
+		hold(port, part, sent < 0 ? 0 : (size_t)sent);
+}
+
+static void send_frames(struct port *port, struct iovec *parts, unsigned count)
+{
+	if (port->kind == NODE) {
+		send_messages(port, parts, count);
+		return;
+	}
+	for (unsigned i = 0; i < count && port->fd >= 0; i++)
+		send_stream(port, &parts[i]);
+}
+
+/* The socket has room again: send the queued frames. */
+static void drain(struct port *port)
+{
+	struct frame *frame;
+
+	while ((frame = TAILQ_FIRST(&port->held))) {
+		ssize_t sent = send(port->fd, frame->bytes + frame->sent, frame->length - frame->sent,
+				    MSG_DONTWAIT | MSG_NOSIGNAL);
+
+		if (sent < 0 && is_full(errno))
+			return;
+		if (sent < 0)
+			port->counters.full++;
+		else if (frame->sent + (size_t)sent < frame->length) {
+			frame->sent += (size_t)sent;
+			continue;
+		} else
+			count_out(port, frame->length - (port->kind == NODE ? 0 : PREFIX_BYTES));
+		drop_first(port);
+	}
+	set_wants_write(port, false);
+	if (port->kind == NODE)
+		pause_senders_to(port->node, false);
+}
+
+/* ---- delayed frames ---- */
+
+static void insert_delayed(struct frame *frame)
+{
+	struct frame *before = TAILQ_LAST(&delayed, frames);
+
+	while (before && before->due > frame->due)
+		before = TAILQ_PREV(before, frames, entry);
+	if (before)
+		TAILQ_INSERT_AFTER(&delayed, before, frame, entry);
+	else
+		TAILQ_INSERT_HEAD(&delayed, frame, entry);
+	delayed_count++;
+	delayed_bytes += frame->length;
+}
+
+static void set_timer(void)
+{
+	uint64_t due = delayed_count ? TAILQ_FIRST(&delayed)->due : 0;
+	struct itimerspec when = {
+		.it_value = { (time_t)(due / 1000000000U), (long)(due % 1000000000U) },
+	};
+
+	if (due == timer_due)
+		return;
+	if (timerfd_settime(timer_fd, TFD_TIMER_ABSTIME, &when, NULL) < 0)
+		die("timerfd_settime");
+	timer_due = due;
+}
+
+static void delay(struct port *from, struct port *to, const struct link *link, const struct iovec *part)
+{
+	uint64_t wait = link->delay_us, *last = &last_due[from->node][to->node];
+	struct frame *frame = NULL;
+
+	if (link->jitter_us)
+		wait += random_below(2 * link->jitter_us + 1);
+	wait -= wait < link->jitter_us ? wait : link->jitter_us;
+	if (delayed_count < DELAYED_FRAMES && delayed_bytes + part->iov_len <= DELAYED_BYTES)
+		frame = new_frame(part->iov_base, part->iov_len, 0);
+	if (!frame) {
+		to->counters.full++;
+		return;
+	}
+	/* Jitter stretches and squeezes, but frames of one pair stay in order, as on a wire. */
+	uint64_t due = now_ns() + wait * 1000;
+
+	frame->due = *last = due > *last ? due : *last;
+	frame->from = from->node;
+	frame->to = to->node;
+	insert_delayed(frame);
+}
+
+static void deliver_due(void)
+{
+	uint64_t expirations, now = now_ns();
+	struct frame *frame;
+
+	if (read(timer_fd, &expirations, sizeof expirations) < 0 && errno != EAGAIN)
+		die("read of the timer");
+	timer_due = 0;
+	while ((frame = TAILQ_FIRST(&delayed)) && frame->due <= now) {
+		struct port *to = &ports[NODE][frame->to];
+		struct iovec part = { frame->bytes, frame->length };
+
+		/* A partition also cuts off the frames in transit. */
+		if (active.group[frame->from] != active.group[frame->to])
+			to->counters.faulted++;
+		else if (to->fd >= 0)
+			send_frames(to, &part, 1);
+		TAILQ_REMOVE(&delayed, frame, entry);
+		delayed_count--;
+		delayed_bytes -= frame->length;
+		free(frame);
+	}
+}
+
+/* ---- where a frame goes ---- */
+
+/* The node (or gateway) whose address this is, or 0. */
+static unsigned owner_of(const unsigned char *address)
+{
+	static const unsigned char stem[5] = { 2 };
+
+	return memcmp(address, stem, sizeof stem) ? 0 : address[5];
+}
+
+static bool is_gateway(unsigned owner)
+{
+	return owner == GATEWAY || owner == CLUSTER_GATEWAY;
+}
+
+static bool is_arp(const unsigned char *frame)
+{
+	return frame[12] == 8 && frame[13] == 6;
+}
+
+/* The gateway that an ARP question is for, or 0. */
+static unsigned asked_gateway(const unsigned char *frame, size_t length)
+{
+	static const unsigned char request[] = { 8, 6, 0, 1, 8, 0, 6, 4, 0, 1 };
+	static const unsigned char network[] = { 192, 168, 50 };
+
+	if (length < 42 || memcmp(frame + 12, request, sizeof request) ||
+	    memcmp(frame + 38, network, sizeof network))
+		return 0;
+	return is_gateway(frame[41]) ? frame[41] : 0;
+}
+
+static bool is_packet(const unsigned char *frame, size_t length)
+{
+	return length >= HEADER_BYTES + IP_BYTES && frame[12] == 8 && !frame[13];
+}
+
+static bool is_packet6(const unsigned char *frame, size_t length)
+{
+	return length >= HEADER_BYTES + IP6_BYTES && frame[12] == 0x86 && frame[13] == 0xdd;
+}
+
+/* The way out of the cluster's address that a packet is from, or -1. */
+static int source_uplink(const unsigned char *frame, size_t length)
+{
+	unsigned char address[16] = { [10] = 0xff, [11] = 0xff };
+
+	if (is_packet6(frame, length))
+		memcpy(address, frame + HEADER_BYTES + 8, sizeof address);
+	else if (is_packet(frame, length))
+		memcpy(address + 12, frame + HEADER_BYTES + 12, 4);
+	else
+		return -1;
+	for (int way = 0; way < NODES; way++)
+		if (!memcmp(sources[way], address, sizeof address))
+			return way;
+	return -1;
+}
+
+/* The ports of a packet; its protocol is 0 if it has none. */
+struct flow {
+	unsigned protocol, from, to;
+};
+
+static struct flow flow_of(const unsigned char *frame, size_t length)
+{
+	const bool is_ipv6 = is_packet6(frame, length);
+	const unsigned char *packet = frame + HEADER_BYTES;
+	const unsigned char *numbers = packet + (is_ipv6 ? IP6_BYTES : (packet[0] & 0xfU) * 4);
+	const unsigned protocol = packet[is_ipv6 ? 6 : 9];
+
+	if ((protocol != TCP && protocol != UDP) || numbers + 4 > frame + length)
+		return (struct flow){ 0 };
+	return (struct flow){ protocol, numbers[0] * 256U + numbers[1], numbers[2] * 256U + numbers[3] };
+}
+
+/* Whether an address in a packet is the cluster's gateway, which is the host itself to passt. */
+static bool is_host(const unsigned char *address)
+{
+	return !memcmp(address, (unsigned char[]){ 192, 168, 50, CLUSTER_GATEWAY }, 4);
+}
+
+/* The way out of a packet from the cluster's address whose way is `source`: its port's, if that is published. */
+static struct port *cluster_uplink(unsigned source, const unsigned char *frame, size_t length)
+{
+	struct flow flow = flow_of(frame, length);
+	unsigned way = 0;
+
+	if (flow.protocol == TCP)
+		way = tcp_uplinks[source][flow.from];
+	else if (flow.protocol == UDP)
+		way = udp_uplinks[source][flow.from];
+	/* Services on the host's loopback trust any sender: answer only a port that has called. */
+	if (flow.protocol == UDP && is_packet(frame, length) && is_host(frame + HEADER_BYTES + 16) &&
+	    callers[flow.to] != way)
+		way = 0;
+	return &ports[CLUSTER][way ? way : source];
+}
+
+/* Remember which of the host's UDP ports has called by which way. */
+static void note_caller(unsigned way, const unsigned char *frame, size_t length)
+{
+	struct flow flow = { 0 };
+
+	if (is_packet(frame, length) && is_host(frame + HEADER_BYTES + 12))
+		flow = flow_of(frame, length);
+	if (flow.protocol == UDP)
+		callers[flow.from] = (unsigned char)way;
+}
+
+static bool is_link_local(const unsigned char *address)
+{
+	return address[0] == 0xfe && (address[1] & 0xc0) == 0x80;
+}
+
+/*
+ * passt passes a connection to the host's ::1 on from fe80::253 to a link-local address. Nodes could not lead such
+ * packets to each other, so they see the cluster's address as the target, and a source in HOST_PREFIX. Checksums
+ * stay right: both prefixes have the same sum, and for the target see link_address in uplink.py.
+ */
+static const unsigned char LINK_PREFIX[8] = { 0xfe, 0x80 };
+static const unsigned char HOST_PREFIX[8] = { 0xfd, 0x98, 0x6b, 0xff, 0xc5, 0x43, 0xcf, 0xa4 };
+
+static void take_alias(unsigned way, unsigned char *frame, size_t length)
+{
+	unsigned char *source = frame + HEADER_BYTES + 8, *target = source + 16;
+
+	if (!is_packet6(frame, length) || !is_link_local(target))
+		return;
+	memcpy(aliases[way], target, sizeof aliases[way]);
+	memcpy(target, sources[targets[way]], sizeof sources[0]);
+	if (!memcmp(source, LINK_PREFIX, sizeof LINK_PREFIX))
+		memcpy(source, HOST_PREFIX, sizeof HOST_PREFIX);
+}
+
+static void give_alias(unsigned way, unsigned char *frame, size_t length)
+{
+	unsigned char *source = frame + HEADER_BYTES + 8, *target = source + 16;
+
+	if (!is_packet6(frame, length) || !aliases[way][0])
+		return;
+	if (!memcmp(target, HOST_PREFIX, sizeof HOST_PREFIX))
+		memcpy(target, LINK_PREFIX, sizeof LINK_PREFIX);
+	if (is_link_local(target))
+		memcpy(source, aliases[way], sizeof aliases[way]);
+}
+
+/* The way out for a node's frame to this gateway; NULL if the node may not send the frame there. */
+static struct port *way_out(const struct port *from, unsigned gateway, const unsigned char *frame,
+			    size_t length)
+{
+	int source = source_uplink(frame, length);
+
+	if (source >= 0)
+		return cluster_uplink((unsigned)source, frame, length);
+	if (gateway == GATEWAY)
+		return &ports[UPLINK][from->node];
+	return is_arp(frame) ? &ports[CLUSTER][0] : NULL;
+}
+
+/* Frames that follow each other to one port, not sent yet: one system call for all of them. */
+struct run {
+	struct port *to;
+	unsigned count;
+	struct iovec parts[BATCH];
+};
+
+static void flush(struct run *run)
+{
+	if (run->count && run->to->fd >= 0)
+		send_frames(run->to, run->parts, run->count);
+	run->count = 0;
+}
+
+static void append(struct run *run, struct port *to, const struct iovec *part)
+{
+	if (run->to != to || run->count == BATCH)
+		flush(run);
+	run->to = to;
+	run->parts[run->count++] = *part;
+}
+
+static void pass(struct port *from, struct port *to, const struct iovec *part, struct run *run)
+{
+	const struct link *link = &active.link[from->node][to->node];
+
+	if (active.group[from->node] != active.group[to->node] ||
+	    (link->drop_ppm && random_below(PPM) < link->drop_ppm)) {
+		from->counters.faulted++;
+		return;
+	}
+	/* After a delay is removed, a new frame still follows the delayed frames. */
+	if (link->delay_us || link->jitter_us ||
+	    (delayed_count && last_due[from->node][to->node] > now_ns()))
+		delay(from, to, link, part);
+	else
+		append(run, to, part);
+}
+
+static void send_out(struct port *from, unsigned gateway, const struct iovec *part, struct run *run)
+{
+	struct port *way = way_out(from, gateway, part->iov_base, part->iov_len);
+
+	if (!way)
+		from->counters.spoofed++;
+	else if (way->fd < 0)
+		from->counters.unknown++;
+	else {
+		if (way->kind == CLUSTER)
+			give_alias(way->node, part->iov_base, part->iov_len);
+		append(run, way, part);
+	}
+}
+
+static void forward(struct port *from, const struct iovec *part, struct run *run)
+{
+	const unsigned char *frame = part->iov_base;
+	unsigned owner = owner_of(frame), asked = asked_gateway(frame, part->iov_len);
+
+	if (part->iov_len < HEADER_BYTES || part->iov_len > FRAME_BYTES)
+		from->counters.malformed++;
+	else if (owner_of(frame + 6) != from->node)
+		from->counters.spoofed++;
+	else if (asked || is_gateway(owner))
+		send_out(from, asked ? asked : owner, part, run);
+	else if (frame[0] & 1) {
+		for (unsigned node = 1; node <= MAX_NODE; node++)
+			if (node != from->node && ports[NODE][node].fd >= 0)
+				pass(from, &ports[NODE][node], part, run);
+	} else if (owner && owner <= MAX_NODE && owner != from->node && ports[NODE][owner].fd >= 0)
+		pass(from, &ports[NODE][owner], part, run);
+	else
+		from->counters.unknown++;
+}
+
+/* ---- receiving ---- */
+
+static void count_in(struct port *port, size_t bytes)
+{
+	port->counters.frames_in++;
+	port->counters.bytes_in += bytes;
+}
+
+static int receive_batch(int fd, struct mmsghdr *messages, struct iovec *parts)
+{
+	for (unsigned i = 0; i < BATCH; i++) {
+		parts[i] = (struct iovec){ batch[i], FRAME_BYTES };
+		messages[i] = (struct mmsghdr){ .msg_hdr = { .msg_iov = &parts[i], .msg_iovlen = 1 } };
+	}
+	return recvmmsg(fd, messages, BATCH, MSG_DONTWAIT, NULL);
+}
+
+static void read_node(struct port *port, uint32_t events)
+{
+	struct mmsghdr messages[BATCH];
+	struct iovec parts[BATCH];
+	struct run run = { 0 };
+	bool ended = false;
+	int count = receive_batch(port->fd, messages, parts);
+
+	/* ECONNRESET: the node died with frames unread. Its sent frames can still be read. */
+	if (count < 0 && !is_full(errno) && errno != ECONNRESET)
+		ended = true;
+	for (int i = 0; i < count && !ended; i++) {
+		parts[i].iov_len = messages[i].msg_len;
+		/* An empty message and the end look alike, but for the hangup. */
+		ended = !messages[i].msg_len && events & (EPOLLHUP | EPOLLRDHUP);
+		if (ended)
+			break;
+		count_in(port, parts[i].iov_len);
+		if (messages[i].msg_hdr.msg_flags & MSG_TRUNC || !messages[i].msg_len)
+			port->counters.malformed++;
+		else
+			forward(port, &parts[i], &run);
+	}
+	flush(&run);
+	if (ended)
+		lose(port);
+}
+
+/* The receiving node of a frame from one of the cluster's ways; corrects the frame's address. */
+static unsigned receiver_for_cluster(unsigned char *frame)
+{
+	unsigned asker = owner_of(frame);
+
+	if (is_arp(frame) && asker && asker <= MAX_NODE)
+		return asker;
+	/* passt knows one machine, and uses the address of the node that has sent last. */
+	memcpy(frame, (unsigned char[]){ 2, 0, 0, 0, 0, (unsigned char)director }, 6);
+	return director;
+}
+
+static void deliver_from_uplink(struct port *uplink, struct iovec part, struct run *run)
+{
+	unsigned char *frame = part.iov_base;
+	const bool is_cluster = uplink->kind == CLUSTER;
+	struct port *node = &ports[NODE][is_cluster ? receiver_for_cluster(frame) : uplink->node];
+
+	count_in(uplink, part.iov_len);
+	if (is_cluster) {
+		note_caller(uplink->node, frame, part.iov_len);
+		take_alias(uplink->node, frame, part.iov_len);
+	}
+	if (owner_of(frame + 6) != (is_cluster ? CLUSTER_GATEWAY : GATEWAY))
+		uplink->counters.spoofed++;
+	else if (node->fd < 0)
+		uplink->counters.unknown++;
+	else
+		append(run, node, &part);
+}
+
+/* Hand on every whole frame in bytes[0..used); return how much that was, or -1 for garbage. */
+static ssize_t take_frames(struct port *uplink, unsigned char *bytes, size_t used)
+{
+	struct run run = { 0 };
+	size_t at = 0;
+	bool garbage = false;
+
+	while (used - at >= PREFIX_BYTES) {
+		uint32_t length;
+
+		memcpy(&length, bytes + at, sizeof length);
+		length = ntohl(length);
+		garbage = length < HEADER_BYTES || length > FRAME_BYTES;
+		if (garbage || used - at - PREFIX_BYTES < length)
+			break;
+		deliver_from_uplink(uplink, (struct iovec){ bytes + at + PREFIX_BYTES, length }, &run);
+		at += PREFIX_BYTES + length;
+	}
+	flush(&run);
+	return garbage ? -1 : (ssize_t)at;
+}
+
+static void read_uplink(struct port *port)
+{
+	/* All of `batch` as one buffer: it is idle here, and passt sends many small frames. */
+	unsigned char *bytes = &batch[0][0];
+	ssize_t got, taken;
+
+	memcpy(bytes, port->inbox, port->inbox_used);
+	got = recv(port->fd, bytes + port->inbox_used, sizeof batch - port->inbox_used, MSG_DONTWAIT);
+	if (got < 0 && is_full(errno))
+		return;
+	if (got <= 0) {
+		lose(port);
+		return;
+	}
+	got += (ssize_t)port->inbox_used;
+	taken = take_frames(port, bytes, (size_t)got);
+	if (taken < 0) {
+		port->counters.malformed++;
+		lose(port);
+		return;
+	}
+	port->inbox_used = (size_t)(got - taken);
+	memcpy(port->inbox, bytes + taken, port->inbox_used);
+}
+
+/* ---- control ---- */
+
+static bool names_port(const struct request *request)
+{
+	return request->port < PORT_KINDS && request->node <= MAX_NODE &&
+	       (request->node || request->port == CLUSTER);
+}
+
+static bool names_link(const struct request *request)
+{
+	bool all = !request->node && !request->peer;
+	bool pair = request->node >= 1 && request->node <= MAX_NODE && request->peer >= 1 &&
+		    request->peer <= MAX_NODE;
+
+	return (all || pair) && request->drop_ppm <= PPM && request->delay_us <= LONGEST_DELAY_US &&
+	       request->jitter_us <= LONGEST_DELAY_US;
+}
+
+static void draft_link(const struct request *request)
+{
+	struct link link = { request->drop_ppm, request->delay_us, request->jitter_us };
+
+	if (request->node) {
+		draft.link[request->node][request->peer] = link;
+		return;
+	}
+	for (unsigned from = 0; from < NODES; from++)
+		for (unsigned to = 0; to < NODES; to++)
+			draft.link[from][to] = link;
+}
+
+static int publish(const struct request *request)
+{
+	const unsigned protocol = request->peer >> 16;
+
+	if (request->node > MAX_NODE || request->source > MAX_NODE || (protocol != TCP && protocol != UDP))
+		return EINVAL;
+	(protocol == TCP ? tcp_uplinks : udp_uplinks)[request->source][request->peer & 0xffff] = (unsigned char)request->node;
+	if (request->node)
+		targets[request->node] = (unsigned char)request->source;
+	return 0;
+}
+
+/* Run a request; return 0 or an errno. The caller closes *fd, which is -1 if absent or taken. */
+static int obey(const struct request *request, struct iovec *frame, int *fd)
+{
+	struct port *port = names_port(request) ? &ports[request->port][request->node] : NULL;
+	int error = 0;
+
+	if (request->kind == SEND ? frame->iov_len < HEADER_BYTES : frame->iov_len > 0)
+		return EINVAL;
+	switch ((enum request_kind)request->kind) {
+	case ATTACH:
+		error = !port || *fd < 0 ? EINVAL : plug(port, *fd);
+		if (!error)
+			*fd = -1;
+		return error;
+	case DETACH:
+		if (!port)
+			return EINVAL;
+		unplug(port);
+		port->unreported = false;
+		return 0;
+	case STATS:
+		return port ? 0 : EINVAL;
+	case CLEAR:
+		memset(&draft, 0, sizeof draft);
+		return 0;
+	case GROUP:
+		if (!port || request->peer > MAX_NODE)
+			return EINVAL;
+		draft.group[request->node] = request->peer;
+		return 0;
+	case LINK:
+		if (!names_link(request))
+			return EINVAL;
+		draft_link(request);
+		return 0;
+	case COMMIT:
+		active = draft;
+		return 0;
+	case DIRECT:
+		if (request->node > MAX_NODE)
+			return EINVAL;
+		choose_director(request->node);
+		return 0;
+	case PUBLISH:
+		return publish(request);
+	case SOURCE:
+		if (request->node > MAX_NODE)
+			return EINVAL;
+		memcpy(sources[request->node], request->address, sizeof request->address);
+		targets[request->node] = (unsigned char)request->node;
+		return 0;
+	case SEND:
+		if (!port || port->kind != NODE)
+			return EINVAL;
+		if (port->fd >= 0)
+			send_frames(port, frame, 1);
+		return 0;
+	}
+	return EINVAL;
+}
+
+static void prepare_answer(const struct request *request, int error)
+{
+	answer = (struct report){
+		.kind = request->kind == STATS && !error ? COUNTED : DONE,
+		.port = request->port,
+		.node = request->node,
+		.error = (uint32_t)error,
+	};
+	if (answer.kind == COUNTED)
+		answer.counters = ports[request->port][request->node].counters;
+	answer_waits = true;
+}
+
+/* Take the first descriptor that came with a message; close any others. */
+static int take_descriptor(struct msghdr *message)
+{
+	int fd = -1;
+
+	for (struct cmsghdr *c = CMSG_FIRSTHDR(message); c; c = CMSG_NXTHDR(message, c)) {
+		size_t count = (c->cmsg_len - CMSG_LEN(0)) / sizeof(int);
+
+		if (c->cmsg_level != SOL_SOCKET || c->cmsg_type != SCM_RIGHTS)
+			continue;
+		for (size_t i = 0; i < count; i++) {
+			int next;
+
+			memcpy(&next, CMSG_DATA(c) + i * sizeof next, sizeof next);
+			if (fd < 0)
+				fd = next;
+			else
+				close(next);
+		}
+	}
+	return fd;
+}
+
+/* Returns false at the end of the control socket. */
+static bool read_control(void)
+{
+	struct request request = { 0 };
+	struct iovec parts[] = { { &request, sizeof request }, { batch[0], FRAME_BYTES } };
+	_Alignas(struct cmsghdr) char room[CMSG_SPACE(4 * sizeof(int))];
+	struct msghdr message = {
+		.msg_iov = parts, .msg_iovlen = 2, .msg_control = room, .msg_controllen = sizeof room,
+	};
+	ssize_t got = recvmsg(CONTROL_FD, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+	int fd, error = EINVAL;
+
+	if (got < 0 && is_full(errno))
+		return true;
+	if (got <= 0)
+		return false;
+	fd = take_descriptor(&message);
+	if ((size_t)got >= sizeof request && !(message.msg_flags & (MSG_TRUNC | MSG_CTRUNC))) {
+		parts[1].iov_len = (size_t)got - sizeof request;
+		error = obey(&request, &parts[1], &fd);
+	}
+	if (fd >= 0)
+		close(fd);
+	prepare_answer(&request, error);
+	return true;
+}
+
+/* Returns false when the control socket is full. */
+static bool tell(const struct report *report)
+{
+	if (send(CONTROL_FD, report, sizeof *report, MSG_DONTWAIT | MSG_NOSIGNAL) >= 0)
+		return true;
+	if (errno == EPIPE || errno == ECONNRESET)
+		exit(0);
+	if (!is_full(errno))
+		die("send to the supervisor");
+	return false;
+}
+
+static bool send_events(void)
+{
+	if (answer_waits) {
+		if (!tell(&answer))
+			return false;
+		answer_waits = false;
+	}
+	for (unsigned i = 0; i < PORT_KINDS * NODES; i++) {
+		struct port *port = &ports[i / NODES][i % NODES];
+		struct report report = { .kind = CLOSED, .port = port->kind, .node = port->node };
+
+		if (!port->unreported)
+			continue;
+		report.counters = port->counters;
+		if (!tell(&report))
+			return false;
+		port->unreported = false;
+	}
+	return true;
+}
+
+/* Requests are read only when the last answer has left, so a supervisor that never reads costs nothing. */
+static void report_and_watch_control(void)
+{
+	uint32_t room = send_events() ? 0 : EPOLLOUT;
+	struct epoll_event event = {
+		.events = (answer_waits ? 0 : EPOLLIN) | room,
+		.data.u32 = TAG_CONTROL,
+	};
+
+	if (event.events == control_events)
+		return;
+	if (epoll_ctl(epoll_fd, EPOLL_CTL_MOD, CONTROL_FD, &event) < 0)
+		die("epoll_ctl");
+	control_events = event.events;
+}
+
+/* ---- life ---- */
+
+static void serve_port(uint32_t tag, uint32_t events)
+{
+	struct port *port = &ports[tag >> 8][tag & 0xff];
+
+	if (port->fd >= 0 && events & EPOLLOUT)
+		drain(port);
+	/* EPOLLHUP comes unasked for: a paused uplink that ended would spin here if it were not read. */
+	if (port->fd < 0 || !(events & (EPOLLIN | EPOLLHUP | EPOLLERR | EPOLLRDHUP)))
+		return;
+	if (port->kind == NODE)
+		read_node(port, events);
+	else
+		read_uplink(port);
+}
+
+/* Returns false when the supervisor is gone. */
+static bool serve_once(void)
+{
+	struct epoll_event events[EVENTS];
+	int count = epoll_wait(epoll_fd, events, EVENTS, -1);
+	bool continues = true;
+
+	if (count < 0 && errno != EINTR)
+		die("epoll_wait");
+	for (int i = 0; i < count && continues; i++) {
+		if (events[i].data.u32 == TAG_TIMER)
+			deliver_due();
+		else if (events[i].data.u32 != TAG_CONTROL)
+			serve_port(events[i].data.u32, events[i].events);
+		else if (!answer_waits)
+			continues = read_control();
+		else
+			continues = !(events[i].events & (EPOLLHUP | EPOLLERR));
+	}
+	set_timer();
+	report_and_watch_control();
+	return continues;
+}
+
+static void set_up(void)
+{
+	struct epoll_event control = { .events = control_events, .data.u32 = TAG_CONTROL };
+	struct epoll_event timer = { .events = EPOLLIN, .data.u32 = TAG_TIMER };
+
+	/* Also when the supervisor's end of the control socket leaked into a process that outlives it. */
+	if (prctl(PR_SET_PDEATHSIG, SIGKILL) < 0)
+		die("prctl");
+	if (getrandom(&random_state, sizeof random_state, 0) != sizeof random_state)
+		die("getrandom");
+	for (unsigned i = 0; i < PORT_KINDS * NODES; i++) {
+		struct port *port = &ports[i / NODES][i % NODES];
+
+		*port = (struct port){
+			.fd = -1, .kind = (enum port_kind)(i / NODES), .node = i % NODES };
+		TAILQ_INIT(&port->held);
+	}
+	epoll_fd = epoll_create1(EPOLL_CLOEXEC);
+	timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC);
+	if (epoll_fd < 0 || timer_fd < 0)
+		die("epoll_create1 or timerfd_create");
+	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, CONTROL_FD, &control) < 0)
+		die("standard input, the control socket");
+	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, timer_fd, &timer) < 0)
+		die("epoll_ctl");
+}
+
+int main(void)
+{
+	set_up();
+	while (serve_once())
+		;
+	return 0;
+}

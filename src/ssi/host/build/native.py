@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Small C programs: of the host, compiled on demand into the cache, and of the nodes."""
+
+from __future__ import annotations
+
+import os
+import platform
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from ssi.common.errors import BuildError
+from ssi.host import paths
+from ssi.host.build.digest import digest_file, digest_text
+
+FLAGS = (
+    "-std=gnu11", "-O2", "-pipe", "-fstack-protector-strong", "-D_FORTIFY_SOURCE=2",
+)  # fmt: skip
+
+WARNINGS = (
+    "-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Wstrict-prototypes", "-Wmissing-prototypes",
+    "-Wvla", "-Wformat=2", "-Wundef", "-Wpointer-arith", "-Wcast-qual", "-Wnull-dereference",
+    "-Wimplicit-fallthrough", "-Werror",
+)  # fmt: skip
+"""The tests compile with these. A user's compiler is newer than ours: its new warnings may not
+keep a cluster from starting, so they are no part of FLAGS."""
+
+
+def program(name: str) -> Path:
+    """Return the program made from native/NAME/NAME.c, compiling it first if necessary."""
+    if paths.SHIPPED.exists():
+        return paths.SHIPPED / name
+    source = paths.NATIVE / name / f"{name}.c"
+    target = _target(source)
+    if not target.exists():
+        _compile(source, target)
+    return target
+
+
+def find_quick_compiler() -> str:
+    """Return the compiler for programs that must begin at once.
+
+    Before main() glibc queries the CPU's features. In a virtual machine the hypervisor
+    answers, in more than a millisecond for all questions; musl does not ask.
+    """
+    return "musl-gcc" if shutil.which("musl-gcc") else "cc"
+
+
+def compile_program(
+    sources: Path | Sequence[Path], output: Path, flags: Sequence[str] = (), *, compiler: str = "cc"
+) -> None:
+    """Compile and link one source file or several, or raise BuildError."""
+    if not shutil.which("cc"):
+        raise BuildError("no C compiler (cc)", hint="apt-get install gcc libc6-dev")
+    files = [sources] if isinstance(sources, Path) else sources
+    _run([compiler, *FLAGS, *flags, *map(os.fspath, files), "-o", os.fspath(output)], files[0])
+
+
+def _target(source: Path) -> Path:
+    try:
+        contents = digest_file(source)
+    except OSError as error:
+        raise BuildError(
+            f"{source}: {error.strerror}", hint="the checkout is incomplete: git checkout native"
+        ) from error
+    # The machine too: a home directory may be shared by machines of several kinds.
+    key = digest_text(" ".join((*FLAGS, platform.machine(), contents)))
+    return paths.cache_dir() / "native" / f"{source.stem}-{key[:16]}"
+
+
+def _compile(source: Path, target: Path) -> None:
+    """Compile beside the target and rename: two commands at once never see half a program."""
+    try:
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=target.parent) as directory:
+            output = Path(directory) / target.name
+            compile_program(source, output)
+            output.replace(target)
+    except OSError as error:
+        raise BuildError(f"{target.parent}: {error.strerror}") from error
+
+
+def _run(argv: list[str], source: Path) -> None:
+    done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode:
+        lines = [line for line in done.stderr.splitlines() if "error:" in line] or ["cc failed"]
+        raise BuildError(
+            f"{source.name} does not compile: {lines[0]}", hint="apt-get install gcc libc6-dev"
+        )

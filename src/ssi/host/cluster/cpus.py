@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""On which CPU of the host each node runs.
+
+The kernel of a node and the programs on it are processes of the host that take turns at each
+system call. On one CPU a turn is a context switch. On two, each turn must wake the idle
+CPU, and a program takes up to four times as long to start. A node can use only one CPU
+anyway, so the supervisor binds all of a node's processes to one CPU, and rebinds the node
+when that CPU is overloaded and another is idle.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import logging
+import os
+import random
+from collections.abc import Mapping
+from pathlib import Path
+
+from ssi.host.uml.activity import read_activity
+from ssi.host.uml.process import group_members
+
+logger = logging.getLogger(__name__)
+
+POLL_S = 1.0
+FULL, IDLE = 0.1, 0.5
+"""The idle shares of an overloaded CPU and of a lightly loaded CPU."""
+ALONE = 0.8
+"""A node that gets this share of its CPU has no competitor, and stays."""
+
+_TICKS = os.sysconf("SC_CLK_TCK")
+_IDLE = slice(3, 5)
+"""In /proc/stat: idle, and waiting for a disk."""
+
+
+class Cpus:
+    """The host's CPUs that this process may use."""
+
+    def __init__(self) -> None:
+        self._all = sorted(os.sched_getaffinity(0))
+        random.shuffle(self._all)  # several clusters share the CPUs
+        self._next = itertools.cycle(self._all)
+        self._nodes: dict[int, int] = {}
+        """Node numbers by process group."""
+
+    def place(self, node: int, group: int) -> None:
+        """Bind a node's process group to a CPU: its own, while there are enough."""
+        self._nodes[group] = node
+        _pin(group, next(self._next))
+
+    def forget(self, group: int) -> None:
+        """The node has ended."""
+        self._nodes.pop(group, None)
+
+    async def watch(self) -> None:
+        """Rebind nodes from overloaded to idle CPUs, until cancelled."""
+        idle, used = _read_idle(), dict[int, float]()
+        # A container's /proc/stat may number the CPUs differently, or omit them.
+        while len(measured := [one for one in self._all if one in idle]) > 1:
+            await asyncio.sleep(POLL_S)
+            before, idle = idle, _read_idle()
+            shares = {one: (idle.get(one, 0) - before[one]) / (POLL_S * _TICKS) for one in measured}
+            free, full = find_free(shares)
+            earlier, used = used, self._read_used(full) if full else {}
+            group = find_crowded({
+                one: (used[one] - earlier[one]) / POLL_S
+                for one in used.keys() & earlier.keys()
+            })  # fmt: skip
+            if group:
+                logger.info("node%d goes to CPU %d of the host", self._nodes[group], free)
+                _pin(group, free)
+                used = {}
+
+    def _read_used(self, cpus: set[int]) -> dict[int, float]:
+        """Return how long each node on `cpus` has run, in seconds."""
+        found = {}
+        for group in self._nodes:
+            with contextlib.suppress(OSError):
+                if os.sched_getaffinity(group) <= cpus:
+                    found[group] = read_activity(group).cpu_s
+        return found
+
+
+def find_free(shares: Mapping[int, float]) -> tuple[int, set[int]]:
+    """Return the idlest CPU and the overloaded CPUs to relieve, given idle shares."""
+    free = max(shares, key=shares.__getitem__)
+    full = {one for one, share in shares.items() if share < FULL}
+    return free, full if shares[free] > IDLE else set()
+
+
+def find_crowded(used: Mapping[int, float]) -> int:
+    """Return the process group to rebind, given each group's CPU share; 0 if none."""
+    crowded = [group for group, share in used.items() if share < ALONE]
+    return max(crowded, key=used.__getitem__, default=0)
+
+
+def _pin(group: int, cpu: int) -> None:
+    # The second pass catches processes that were forked during the first.
+    for _ in range(2):
+        for pid in group_members(group):
+            with contextlib.suppress(OSError):
+                for thread in os.listdir(f"/proc/{pid}/task"):
+                    os.sched_setaffinity(int(thread), {cpu})
+
+
+def _read_idle() -> dict[int, int]:
+    """Return how long each CPU has been idle, in ticks."""
+    lines = [line.split() for line in Path("/proc/stat").read_text().splitlines()]
+    return {
+        int(name[3:]): sum(map(int, fields[_IDLE]))
+        for name, *fields in lines if name.startswith("cpu") and name != "cpu"
+    }  # fmt: skip

@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Free space on the host for the nodes' disks, which are files that grow as nodes write.
+
+A node waits on a full disk (image/kernel/patches/uml-disk-room.patch), and users must learn why.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+LEAST = 4 << 20
+"""Bytes: with less than that left, a write of a node may fail."""
+
+EVERY_S = 3.0
+
+
+def explain_full_disk(directory: Path) -> str:
+    """Return a message if the disk that holds `directory` is full, else an empty string."""
+    try:
+        disk = os.statvfs(directory)
+    except OSError:  # the directory was deleted, and the nodes continue
+        return ""
+    # The file system reserves some blocks for root.
+    blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
+    if blocks * disk.f_frsize >= LEAST:
+        return ""
+    return f"no room on the host's disk that holds {directory}"
+
+
+async def watch_disk_space(directory: Path, notify: Callable[[str], None]) -> None:
+    """Call `notify` when the disk fills up, and when it has space again; until cancelled."""
+    reported = ""
+    while True:
+        now = explain_full_disk(directory)
+        if now != reported:
+            notify(f"{now}: nodes wait until there is room" if now else "nodes have room again")
+        reported = now
+        await asyncio.sleep(EVERY_S)  # the kernel does not report changes of free space

@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The requests on the supervisor's socket, and the messages of a console session.
+
+A new `ssi` may meet an older supervisor: kinds and field names stay, and a new field has a default.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Any, ClassVar
+
+from ssi.common.nodes import NodeNumber
+from ssi.common.tagged import Tagged
+
+
+class Request(Tagged):
+    """The base of requests; a connection carries one."""
+
+    TAG: ClassVar[str] = "do"
+
+
+class Start(Request, kind="start"):
+    """Boot the cluster's first nodes."""
+
+    nodes: Sequence[NodeNumber]
+
+
+class Add(Request, kind="add"):
+    """Boot further nodes."""
+
+    nodes: Sequence[NodeNumber]
+
+
+class Remove(Request, kind="rm"):
+    """Crash nodes."""
+
+    nodes: Sequence[NodeNumber]
+
+
+class Stop(Request, kind="stop"):
+    """Have all nodes leave in order, and kill the late ones."""
+
+    within_s: Annotated[int, range(3601)] | None = None
+
+
+class Status(Request, kind="status"):
+    """Return the state of the nodes."""
+
+
+class Facts(Request, kind="facts"):
+    """Send the host's facts whenever they change."""
+
+
+class Net(Request, kind="net"):
+    """Return the network's faults, after replacing them with `faults`, if given."""
+
+    faults: dict[str, Any] | None = None
+
+
+class Publish(Request, kind="publish"):
+    """Publish or withdraw ports."""
+
+    ports: Sequence[str]
+    remove: bool
+
+
+class Exec(Request, kind="exec"):
+    """Run a command; packets follow in both directions."""
+
+    node: NodeNumber
+
+
+class Attach(Request, kind="console"):
+    """Attach to a console; with `past`, its recent output comes first."""
+
+    node: NodeNumber
+    past: bool
+
+
+class ConsoleOutput(Tagged, kind="console"):
+    """Bytes from a console."""
+
+    data: bytes
+
+
+class ConsoleInput(Tagged, kind="type"):
+    """Bytes for a console."""
+
+    data: bytes
+
+
+class ConsoleSeen(Tagged, kind="seen"):
+    """The client has shown so many bytes of the output."""
+
+    bytes: Annotated[int, range(1, 2**31 + 1)]

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The exit statuses of processes that are not ssid's children."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import select
+import struct
+
+from ssi.node.base.processes import read_stat
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.waiting import wait_readable
+
+_GET_INFO = 0xC040FF0B
+"""PIDFD_GET_INFO, with the first version of its structure (include/uapi/linux/pidfd.h)."""
+_INFO = struct.Struct("=Q52xi")
+_MASK_EXIT = 1 << 3
+_UNKNOWN = 255 << 8
+"""Before 6.15 Linux forgets the status of a reaped process, and 0 would claim a success."""
+
+_STAT_STATE, _STAT_EXIT_CODE = 0, 49
+"""Fields of /proc/PID/stat behind the name."""
+
+
+async def wait_status(pid: int) -> int:
+    """Wait until a process has ended, and return its wait status; 0 for an unknown PID."""
+    try:
+        fd = os.pidfd_open(pid)
+    except ProcessLookupError:
+        return 0
+    with closing_fd(fd):
+        await _wait_for(fd, select.EPOLLIN)
+        status = read_zombie(pid)
+        return _read_info(fd) if status is None else status
+
+
+async def wait_reaped(pid: int) -> None:
+    """Wait until a process has ended and has been reaped."""
+    try:
+        fd = os.pidfd_open(pid)
+    except ProcessLookupError:
+        return
+    with closing_fd(fd):
+        await _wait_for(fd, 0)
+
+
+async def _wait_for(fd: int, events: int) -> None:
+    """Wait for one of these events, or EPOLLHUP."""
+    with select.epoll() as epoll:
+        epoll.register(fd, events)
+        await wait_readable(epoll.fileno())
+
+
+def read_zombie(pid: int) -> int | None:
+    """Return the wait status of a zombie; None for other processes."""
+    with contextlib.suppress(OSError, IndexError):
+        fields = read_stat(pid)
+        if fields[_STAT_STATE] == "Z":
+            return int(fields[_STAT_EXIT_CODE])
+    return None
+
+
+def _read_info(fd: int) -> int:
+    """Return the wait status of a reaped process."""
+    with contextlib.suppress(OSError):
+        info = _INFO.pack(_MASK_EXIT, 0)
+        mask, status = _INFO.unpack(fcntl.ioctl(fd, _GET_INFO, info))
+        if mask & _MASK_EXIT:
+            return int(status)
+    return _UNKNOWN

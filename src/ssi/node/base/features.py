@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The features of this node's kernel. A stock kernel lacks most; ssid looks for each by itself."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import logging
+import os
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+from ssi.node.base.libc import syscall
+from ssi.node.base.smallfiles import closing_fd
+
+logger = logging.getLogger(__name__)
+
+_FSOPEN, _FSCONFIG, _CLOEXEC, _SET_STRING = 430, 431, 1, 1
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Feature:
+    """A feature is true if this kernel has the feature."""
+
+    name: str
+    probe: Callable[[], bool]
+    without: str
+
+    def __bool__(self) -> bool:
+        return _probe(self)
+
+
+@functools.cache
+def _probe(feature: Feature) -> bool:
+    return feature.probe()
+
+
+def _option(system: str, key: str, value: str) -> Callable[[], bool]:
+    def is_accepted() -> bool:
+        try:
+            with closing_fd(syscall(_FSOPEN, system.encode(), _CLOEXEC)) as fd:
+                # A file system without the new mount interface accepts any option here.
+                return not _is_taken(fd, "no-such-option", "") and _is_taken(fd, key, value)
+        except OSError:
+            return False
+
+    return is_accepted
+
+
+def _is_taken(fd: int, key: str, value: str) -> bool:
+    try:
+        syscall(_FSCONFIG, fd, _SET_STRING, key.encode(), value.encode(), 0)
+    except OSError:
+        return False
+    return True
+
+
+@functools.cache
+def _list_functions() -> frozenset[str]:
+    """Return the patches' functions; the read takes too long for ssid's loop."""
+    text = Path("/proc/kallsyms").read_text()
+    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_shm_)\w+)", text))
+
+
+def _function(name: str) -> Callable[[], bool]:
+    return lambda: name in _list_functions()
+
+
+def _is_fixed(module: str) -> Callable[[], bool]:
+    """A fix leaves no trace: our kernel has its name, and our DKMS module has a version."""
+    version = Path("/sys/module", module, "version")
+    return lambda: os.uname().release.endswith("-ssi") or version.exists()
+
+
+MOUNTS = Feature(
+    "mounts", _option("fuse", "elsewhere", "/"),
+    "no /devfs; a process has the /dev of its present node; /proc has links for local entries",
+)  # fmt: skip
+FUTEXES = Feature(
+    "futexes", Path("/dev/futexes").exists, "a semaphore wakes another node's process a second late"
+)
+NOTICES = Feature("notices", Path("/dev/notices").exists, "inotify_init fails with ENOSYS")
+IPC = Feature("ipc", Path("/dev/segments").exists, "shmget, semget and msgget fail with ENOSYS")
+FIFOS = Feature(
+    "fifos", _function("cuse_fifo_open"), "open fails with EREMOTE while another node has the FIFO"
+)
+
+ALL = (
+    # The newest of the patches of gfs2 stands for all: an older package lacks some.
+    Feature("gfs2", _function("gfs2_shm_device"), "O_APPEND, fsync and MariaDB lose data"),
+    Feature("dlm", _is_fixed("dlm"), "a lock request at a node's death may hang"),
+    MOUNTS, IPC, FUTEXES, NOTICES,
+    Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),
+    FIFOS,
+    Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
+    Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
+    Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),
+    Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),
+    Feature("waits", Path("/proc/self/wait_left_ns").exists, "a move restarts a sleep"),
+    Feature("where", Path("/proc/self/where").exists, "a local process has no /proc/PID/goto"),
+    Feature("pids", Path("/proc/sys/kernel/pid_first").exists, "ps shows the cluster's helpers"),
+)  # fmt: skip
+
+
+def list_missing() -> list[Feature]:
+    """Return the features that this kernel lacks; blocks for a moment."""
+    return [feature for feature in ALL if not feature]
+
+
+def log_missing() -> None:
+    """Name each missing feature in the log."""
+    for feature in list_missing():
+        logger.warning("this kernel lacks the feature %s: %s", feature.name, feature.without)

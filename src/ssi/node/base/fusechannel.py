@@ -1,0 +1,190 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The FUSE descriptor: ssid reads the requests, and answers each request in its own task.
+
+The launcher keeps the descriptor. Requests that come during a restart of ssid wait for the next
+ssid, and the kernel repeats the requests that were read and not answered.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import errno
+import logging
+import os
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from ssi.common.errors import ProtocolError
+from ssi.node.base import fuse
+from ssi.node.base.fuse import ERESTARTSYS, UNANSWERED, Op, Request
+from ssi.node.base.tasks import Tasks
+
+logger = logging.getLogger(__name__)
+
+Answer = Callable[[Request], Awaitable[bytes]]
+"""Returns the body of a reply, or raises OSError."""
+
+
+async def _agree(_: Request) -> bytes:
+    return b""
+
+
+async def _open_directory(_: Request) -> bytes:
+    return fuse.pack_open(0)
+
+
+async def _stat_system(_: Request) -> bytes:
+    # df hides a file system without blocks.
+    return bytes(80)
+
+
+ALIKE: Mapping[int, Answer] = {
+    Op.OPENDIR: _open_directory, Op.RELEASEDIR: _agree, Op.DESTROY: _agree, Op.STATFS: _stat_system,
+}  # fmt: skip
+"""The answers that all of ssid's file systems share."""
+
+
+def answer_by(answers: Mapping[int, Answer]) -> Answer:
+    """Return a function that answers each kind of request from `answers`, or else from ALIKE."""
+    known = {**ALIKE, **answers}
+
+    async def answer(request: Request) -> bytes:
+        if request.op not in known:
+            raise OSError(errno.ENOSYS, f"FUSE request {request.op}")
+        return await known[request.op](request)
+
+    return answer
+
+
+class Channel:
+    """A mounted file system's descriptor."""
+
+    def __init__(
+        self, fd: int, name: str = "/proc", *, restarted: bool = False,
+        on_init: Callable[[], None] = lambda: None,
+    ) -> None:  # fmt: skip
+        """Take ownership of `fd`, which was an earlier ssid's if `restarted`.
+
+        `name` is for the log. `on_init` is called when the kernel's first request is answered.
+        """
+        self.restarted = restarted
+        self._name = name
+        self._on_init = on_init
+        os.set_blocking(fd, False)
+        self._fd = fd
+        self._answer: Answer | None = None
+        self._tasks = Tasks()
+        self._writes: dict[int, asyncio.Task[None]] = {}
+        """The tasks of pending writes, by request number."""
+        self._gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        # A notice may block in the kernel on a page or directory that a request holds. So the
+        # thread that answers requests must not send notices.
+        self._notifier = concurrent.futures.ThreadPoolExecutor(1, "proc-notices")
+        # A notice that a request waits for must not queue behind a notice that waits for a
+        # request: the kernel forgets an entry only when no lookup of the entry is pending.
+        self._forgetter = concurrent.futures.ThreadPoolExecutor(1, "proc-entries")
+
+    async def run(self, answer: Answer) -> None:
+        """Answer by `answer` until the file system is unmounted, or until cancelled."""
+        self._answer = answer
+        if self.restarted:
+            # Have the kernel repeat the requests that the previous ssid left unanswered.
+            try:
+                await self.notify([fuse.pack_notice(fuse.NOTIFY_RESEND)])
+            except OSError as error:
+                if error.errno != errno.EINVAL:  # unmounted meanwhile, as the first read will tell
+                    raise
+        loop = asyncio.get_running_loop()
+        loop.add_reader(self._fd, self._take)
+        try:
+            await self._gone
+        finally:
+            loop.remove_reader(self._fd)
+            self._tasks.cancel()  # their answers would go to a closed descriptor
+            for executor in (self._notifier, self._forgetter):
+                executor.shutdown(wait=False, cancel_futures=True)
+            os.close(self._fd)
+
+    async def notify(self, notices: Sequence[bytes]) -> None:
+        """Send the kernel notices about contents; skip the files that the kernel has forgotten."""
+        if notices and not self._gone.done():
+            await asyncio.get_running_loop().run_in_executor(
+                self._notifier, self._write_notices, notices
+            )
+
+    async def forget(self, notice: bytes) -> None:
+        """Have the kernel forget an entry of a directory."""
+        if not self._gone.done():
+            await asyncio.get_running_loop().run_in_executor(
+                self._forgetter, self._write_notices, [notice]
+            )
+
+    def _write_notices(self, notices: Sequence[bytes]) -> None:
+        for notice in notices:
+            with contextlib.suppress(FileNotFoundError):
+                os.write(self._fd, notice)
+
+    def _take(self) -> None:
+        try:
+            data = os.read(self._fd, fuse.BUFFER)
+        except OSError as error:
+            # ENOENT: the caller was killed before ssid read the request.
+            if error.errno not in {errno.EAGAIN, errno.EINTR, errno.ENOENT}:
+                self._end(error)
+            return
+        try:
+            request = fuse.parse_request(data)
+        except ProtocolError:
+            logger.exception("%s", self._name)
+            return
+        if request.op in UNANSWERED:
+            return
+        if request.op == Op.INTERRUPT:
+            self._interrupt(request.interrupted)
+            return
+        if request.op == Op.INIT:
+            # All later requests wait for this answer.
+            self._reply(fuse.pack_reply(request.unique, fuse.pack_init(request.payload)))
+            self._on_init()
+            return
+        task = self._tasks.spawn(self._attend(request))
+        if request.op == Op.WRITE:
+            self._writes[request.unique] = task
+            task.add_done_callback(lambda _: self._writes.pop(request.unique, None))
+
+    def _interrupt(self, unique: int) -> None:
+        """Answer an interrupted write at once; only writes may take long."""
+        task = self._writes.get(unique)
+        if task and not task.done():
+            task.cancel()
+            try:
+                os.write(self._fd, fuse.pack_reply(unique, error=ERESTARTSYS))
+            except OSError:  # a stock kernel refuses that error
+                self._reply(fuse.pack_reply(unique, error=errno.EINTR))
+
+    def _end(self, error: OSError) -> None:
+        asyncio.get_running_loop().remove_reader(self._fd)
+        if error.errno != errno.ENODEV:  # unmounted
+            logger.error("%s: %s", self._name, error)
+        if not self._gone.done():
+            self._gone.set_result(None)
+
+    async def _attend(self, request: Request) -> None:
+        assert self._answer
+        try:
+            reply = fuse.pack_reply(request.unique, await self._answer(request))
+        except OSError as error:
+            reply = fuse.pack_reply(request.unique, error=error.errno or errno.EIO)
+        except Exception:
+            logger.exception("%s: request %d of process %d", self._name, request.op, request.pid)
+            reply = fuse.pack_reply(request.unique, error=errno.EIO)
+        self._reply(reply)
+
+    def _reply(self, reply: bytes) -> None:
+        try:
+            os.write(self._fd, reply)
+        except FileNotFoundError:
+            pass  # the caller was killed meanwhile
+        except OSError as error:
+            logger.warning("%s: an answer of %d bytes: %s", self._name, len(reply), error)

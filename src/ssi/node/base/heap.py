@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""ssid's heap, which by itself keeps old garbage and the memory of each past peak."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import gc
+
+from ssi.node.base.libc import LIBC
+
+TRIM_S = 10.0
+
+_M_ARENA_MAX = -8
+
+
+def use_one_arena() -> None:
+    """Let all threads share one arena; call this before the first thread starts.
+
+    Each further arena keeps its own peak, and only the thread with Python's lock allocates.
+    """
+    LIBC.mallopt(_M_ARENA_MAX, 1)
+
+
+async def trim() -> None:
+    """Give the free pages of the heap back to the kernel, until cancelled."""
+    while True:
+        await asyncio.sleep(TRIM_S)
+        # Python would not look at old objects for half an hour. The loaded modules are frozen.
+        gc.collect()
+        LIBC.malloc_trim(ctypes.c_size_t(0))

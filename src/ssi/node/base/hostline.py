@@ -1,0 +1,86 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The serial line to the host's supervisor: dispatching and sending of messages.
+
+The line is a wire of its own, so that admission works when the network does not. On a real machine
+the line leads to the machine's own warden (ssi.node.warden).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import termios
+import threading
+import tty
+from collections.abc import Callable
+
+from ssi.common.errors import ProtocolError
+from ssi.common.line import Line
+from ssi.common.tagged import Dispatcher, M, Tagged
+from ssi.common.wire import MAX_LINE
+
+logger = logging.getLogger(__name__)
+
+
+def open_raw(path: str) -> int:
+    """Open the terminal at `path` in raw, non-blocking mode."""
+    fd = os.open(path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
+    tty.setraw(fd, termios.TCSANOW)
+    return fd
+
+
+async def open_line(path: str) -> Line:
+    """Open the serial line at `path`."""
+    return await wrap_line(open_raw(path))
+
+
+async def wrap_line(fd: int) -> Line:
+    """Return the line on an open terminal."""
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(limit=MAX_LINE)
+    protocol = asyncio.StreamReaderProtocol(reader)
+    await loop.connect_read_pipe(lambda: protocol, os.fdopen(fd, "rb", 0))
+    transport, flow = await loop.connect_write_pipe(
+        asyncio.streams.FlowControlMixin, os.fdopen(os.dup(fd), "wb", 0)
+    )
+    writer = asyncio.StreamWriter(transport, flow, reader, loop)
+    # An ssid that died in the middle of a line left the line unterminated.
+    writer.write(b"\n")
+    return Line(reader, writer)
+
+
+class HostLine:
+    """Hands each message of the host to the handler of its kind."""
+
+    def __init__(self, line: Line) -> None:
+        self._line = line
+        self._dispatcher = Dispatcher[[], None]()
+        self._writing = threading.Lock()
+
+    def on(self, kind: type[M], handler: Callable[[M], None]) -> None:
+        """Call `handler` with each message of `kind`. `handler` must not block."""
+        self._dispatcher.on(kind, handler)
+
+    def send(self, message: Tagged) -> None:
+        """Send the host a small message."""
+        with self._writing:
+            self._line.post(message)
+
+    def send_from_thread(self, message: Tagged) -> None:
+        """Send a message while the event loop stands still; drop it if earlier bytes wait."""
+        with self._writing:
+            if not self._line.waiting():
+                self._line.post(message)
+
+    def waiting(self) -> int:
+        """Return how many bytes wait for the line."""
+        return self._line.waiting()
+
+    async def listen(self) -> None:
+        """Dispatch messages until cancelled. A bad message is refused and logged."""
+        async for message in self._line.messages():
+            try:
+                self._dispatcher.dispatch(message)
+            except ProtocolError as error:
+                logger.warning("refused from the host: %s", error)

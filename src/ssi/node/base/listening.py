@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The socket of the local server. ssid listens before it loads the server, so callers queue up."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+
+from ssi.common import frames
+
+DIRECTORY = Path("/run/ssi/public")
+BACKLOG = 128
+
+
+def open_listener(directory: Path) -> socket.socket:
+    """Return a listening socket in `directory`, in place of an earlier ssid's socket."""
+    directory.mkdir(mode=0o755, exist_ok=True)
+    directory.chmod(0o755)
+    path = directory / frames.SOCKET_NAME
+    fresh = directory / f".{frames.SOCKET_NAME}"
+    fresh.unlink(missing_ok=True)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    try:
+        listener.bind(os.fspath(fresh))
+        fresh.chmod(0o666)  # all users may call; each applet checks the caller's rights
+        listener.listen(BACKLOG)
+        # Rename last: a socket that appears under this name is listening already.
+        fresh.rename(path)
+    except BaseException:
+        listener.close()
+        raise
+    return listener

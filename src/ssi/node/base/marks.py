@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The mark of a lineage: the processes of a service, of an entry of inittab.ssi, or of a slot.
+
+The mark is the resource limit RLIMIT_RTTIME, at a value that limits nothing. A process keeps its
+limits through fork, exec, `onnode` and a move, whereas many daemons overwrite their environment.
+The hard limit exceeds the soft limit by the PID of a service's main process, if the mark names one.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import os
+import resource
+
+from ssi.node.base.smallfiles import read_bytes
+
+MAX_LINEAGE = (1 << 36) - 1
+
+# The bits of the limit, which counts microseconds: at least 73,000 years.
+_MARKED, _FLOATS, _SERVICE = 1 << 61, 1 << 60, 1 << 59
+_NODE_AT, _NODE_MASK = 52, 0x7F
+_NAME_AT, _NAME_MASK = 36, 0xFFFF
+
+NO_MAIN = 1
+"""Stands for the main process in the mark of another process: PID 1 belongs to no service."""
+
+_NAME_BYTES = 15
+"""The length at which the kernel cuts a process's name."""
+
+KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
+A_SERVICE = "the process is part of a service (a line of /etc/inittab.ssi moves a service)"
+
+
+def _digest(data: bytes) -> int:
+    return int.from_bytes(hashlib.sha256(data).digest()[:8], "big")
+
+
+def number_lineage(*parts: object) -> int:
+    """Return the number of the lineage that `parts` name; the number is the same on all nodes."""
+    return _digest(repr(parts).encode()) & MAX_LINEAGE
+
+
+def number_name(name: str) -> int:
+    """Return the number of a process's name; 0 for no name."""
+    return _digest(os.fsencode(name)[:_NAME_BYTES]) % _NAME_MASK + 1 if name else 0
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Mark:
+    """The contents of a mark."""
+
+    lineage: int
+    node: int
+    """The node that has started the process or its ancestor."""
+    floats: bool = False
+    """Whether the lineage's processes may move."""
+    service: bool = False
+    name: int = 0
+    """If not 0, only `main` and processes of this name count: the others are users' sessions."""
+    main: int = 0
+    """The PID of the daemon itself; 0 until the service's script has ended."""
+
+    @property
+    def limit(self) -> int:
+        """The value of RLIMIT_RTTIME."""
+        flags = _MARKED | _FLOATS * self.floats | _SERVICE * self.service
+        return flags | self.node << _NODE_AT | self.name << _NAME_AT | self.lineage
+
+    @classmethod
+    def from_limit(cls, limit: int) -> Mark | None:
+        """Return the mark in a value of RLIMIT_RTTIME, None if the value is no mark."""
+        if not _MARKED <= limit < 2 * _MARKED:
+            return None
+        return cls(
+            limit & MAX_LINEAGE, limit >> _NODE_AT & _NODE_MASK, bool(limit & _FLOATS),
+            bool(limit & _SERVICE), limit >> _NAME_AT & _NAME_MASK,
+        )  # fmt: skip
+
+
+def make_limits(pid: int, mark: Mark) -> list[tuple[int, int]]:
+    """Return all limits of `pid`, with `mark` among them; raises OSError."""
+    limits = [resource.prlimit(pid, number) for number in range(resource.RLIMIT_RTTIME)]
+    return [*limits, (mark.limit, mark.limit)]
+
+
+def mark_process(pid: int, mark: Mark) -> None:
+    """Mark a process that runs already; raises OSError."""
+    resource.prlimit(pid, resource.RLIMIT_RTTIME, (mark.limit, mark.limit + mark.main))
+
+
+def read_inherited(pid: int) -> Mark | None:
+    """Return the mark of a local process, even if the process does not count; raises OSError."""
+    soft, hard = resource.prlimit(pid, resource.RLIMIT_RTTIME)
+    mark = Mark.from_limit(soft)
+    return mark and dataclasses.replace(mark, main=hard - soft)
+
+
+def has_name(pid: int, mark: Mark) -> bool:
+    """Return whether a local process has the name in `mark`; raises OSError."""
+    return number_name(os.fsdecode(read_bytes(f"/proc/{pid}/comm")).removesuffix("\n")) == mark.name
+
+
+def read_mark(pid: int) -> Mark | None:
+    """Return the mark of a local process; None if the process is in no lineage, or has ended."""
+    try:
+        mark = read_inherited(pid)
+        if mark and mark.name and mark.main != pid and not has_name(pid, mark):
+            return None
+    except OSError:
+        return None
+    return mark
+
+
+def find_obstacle(pid: int) -> str:
+    """Return why the lineage of a local process forbids a move; "" if the process may move."""
+    mark = read_mark(pid)
+    if mark is None or mark.floats:
+        return ""
+    return A_SERVICE if mark.service else KEPT_ALIVE

@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The part of netlink that ssid uses: attributes, one request, its answers."""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from collections.abc import Iterable, Iterator
+
+_HEAD = struct.Struct("=IHHII")
+_ATTRIBUTE = struct.Struct("=HH")
+_REQUEST, _ACKNOWLEDGE, _DUMP = 1, 4, 0x300
+CREATE, EXCLUSIVE, REPLACE = 0x400, 0x200, 0x100
+"""Flags of requests that create an object."""
+_APPEND = 0x800
+"""Without this flag nftables puts a new rule before the others."""
+_ERROR, _DONE = 2, 3
+_NESTED = 0x8000
+_BUFFER_BYTES = 1 << 16
+ANSWER_S = 5.0
+
+
+def attribute(kind: int, data: bytes) -> bytes:
+    """Return an attribute with its head, aligned."""
+    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(data), kind) + data + bytes(-len(data) % 4)
+
+
+def nest(kind: int, *attributes: bytes) -> bytes:
+    """Return an attribute that consists of other attributes."""
+    return attribute(kind | _NESTED, b"".join(attributes))
+
+
+def read_attributes(data: bytes) -> dict[int, bytes]:
+    """Return the attributes in `data` by their kinds."""
+    found, start = {}, 0
+    while start + _ATTRIBUTE.size <= len(data):
+        length, kind = _ATTRIBUTE.unpack_from(data, start)
+        found[kind & ~_NESTED] = data[start + _ATTRIBUTE.size : start + length]
+        start += max(length, _ATTRIBUTE.size) + 3 & ~3
+    return found
+
+
+class Netlink:
+    """A socket of one netlink protocol."""
+
+    def __init__(self, protocol: int) -> None:
+        self._socket = socket.socket(
+            socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, protocol
+        )
+        self._socket.settimeout(ANSWER_S)
+        self._number = 0
+
+    def close(self) -> None:
+        """Close the socket."""
+        self._socket.close()
+
+    def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
+        """Make a request that changes something or asks for one thing; raises OSError."""
+        return list(self._ask(kind, body, _ACKNOWLEDGE | flags))
+
+    def change(
+        self, begin: int, end: int, body: bytes, changes: Iterable[tuple[int, bytes]]
+    ) -> None:
+        """Make requests between a `begin` and an `end` of this body: all or none of them.
+
+        Raises OSError.
+        """
+        first, sent = self._number + 1, self._pack(begin, body, 0)
+        for kind, payload in changes:
+            sent += self._pack(kind, payload, CREATE | _APPEND)
+        self._socket.send(sent + self._pack(end, body, _ACKNOWLEDGE))
+        list(self._answers(first))
+
+    def dump(self, kind: int, body: bytes) -> Iterator[bytes]:
+        """Return all objects of a kind; raises OSError."""
+        return self._ask(kind, body, _DUMP)
+
+    def _pack(self, kind: int, body: bytes, flags: int) -> bytes:
+        self._number += 1
+        size = _HEAD.size + len(body)
+        return _HEAD.pack(size, kind, _REQUEST | flags, self._number, 0) + body + bytes(-size % 4)
+
+    def _ask(self, kind: int, body: bytes, flags: int) -> Iterator[bytes]:
+        self._socket.send(self._pack(kind, body, flags))
+        return self._answers(self._number)
+
+    def _answers(self, first: int) -> Iterator[bytes]:
+        """Yield the kernel's replies until the last request is answered; raises OSError."""
+        while True:
+            data, start = self._socket.recv(_BUFFER_BYTES), 0
+            while start < len(data):
+                length, answer, _, number, _ = _HEAD.unpack_from(data, start)
+                payload = data[start + _HEAD.size : start + length]
+                start += length + 3 & ~3
+                if number < first:
+                    continue  # a reply to an abandoned request
+                if answer == _ERROR and (
+                    error := -int.from_bytes(payload[:4], "little", signed=True)
+                ):
+                    raise OSError(error, os.strerror(error))
+                if answer not in {_ERROR, _DONE}:
+                    yield payload
+                elif number == self._number:
+                    return

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's range of PIDs: a user's process has a number that no other node gives.
+
+A PID is ``node << 15 | local``. The kernel counts on from the last PID, and wraps from the highest
+PID to the first of this node's range (pid-first.patch). While a process of another node gets its
+PID here, pid_max is raised and the kernel may leave the range: ssid sets the counter back. A node
+begins anywhere in its range: after a reboot, processes elsewhere may still have earlier numbers.
+Kernel threads, the ramdisk's daemons and their children have low numbers, and belong to the node
+alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import secrets
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from ssi.node.base.smallfiles import read_text, write_bytes
+
+logger = logging.getLogger(__name__)
+
+BITS = 15
+RANGE = 1 << BITS
+
+LAST = Path("/proc/sys/kernel/ns_last_pid")
+HIGHEST = Path("/proc/sys/kernel/pid_max")
+FIRST = Path("/proc/sys/kernel/pid_first")
+RESERVED = Path("/proc/sys/kernel/pid_reserved")
+NODE = Path("/proc/sys/kernel/node")
+"""The number that /proc/PID/where shows (proc-where.patch)."""
+
+MOST = 1 << 22
+
+POLL_S = 0.25
+SPARE = 8192
+"""The kernel may give this many PIDs between two checks."""
+
+
+def first_pid(node: int) -> int:
+    """Return the lowest PID of `node`."""
+    return node << BITS
+
+
+def origin_of(pid: int) -> int:
+    """Return the node whose range `pid` is from; 0 for a PID that belongs to each node alone."""
+    return pid >> BITS
+
+
+def claim_range(node: int) -> None:
+    """Have this kernel give PIDs of `node` from now on."""
+    highest = first_pid(node) + RANGE
+    if NODE.exists():  # a kernel without the patch lacks the file
+        NODE.write_text(f"{node}\n")
+    if int(HIGHEST.read_text()) != highest:
+        HIGHEST.write_text(f"{highest}\n")
+        LAST.write_text(f"{first_pid(node) + secrets.randbelow(RANGE - 2 * SPARE)}\n")
+    if FIRST.exists():  # set last: pid_first must be below pid_max, or no process could fork
+        FIRST.write_text(f"{first_pid(node)}\n")
+
+
+def reserve(pids: Collection[int]) -> None:
+    """Have this kernel skip these PIDs of its range, and no others."""
+    if RESERVED.exists():
+        write_bytes(RESERVED, ",".join(str(pid % RANGE) for pid in pids).encode() + b"\n")
+
+
+_widenings = 0
+"""The number of callers that want a PID which may be of a higher node."""
+
+
+@contextlib.contextmanager
+def any_pid(node: int, pid: int) -> Iterator[None]:
+    """Let this kernel give `pid`, of any range, while the context lasts."""
+    global _widenings  # noqa: PLW0603
+    if pid < first_pid(node) + RANGE:
+        yield
+        return
+    _widenings += 1
+    HIGHEST.write_text(f"{MOST}\n")
+    try:
+        yield
+    finally:
+        _widenings -= 1
+        if not _widenings:
+            HIGHEST.write_text(f"{first_pid(node) + RANGE}\n")
+
+
+async def maintain_range(node: int) -> None:
+    """Set the kernel's PID counter back before it leaves the range, until cancelled."""
+    limit = first_pid(node) + RANGE - SPARE
+    # An ssid that was killed may have left pid_max raised.
+    HIGHEST.write_text(f"{first_pid(node) + RANGE}\n")
+    while True:
+        await asyncio.sleep(POLL_S)  # no event reports the counter
+        last = int(read_text(LAST))
+        if last >= limit or last < first_pid(node):
+            logger.info("PIDs begin again: the last PID was %d", last)
+            LAST.write_text(f"{first_pid(node)}\n")

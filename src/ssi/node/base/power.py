@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Switches this node off."""
+
+from __future__ import annotations
+
+import ctypes
+import logging
+
+from ssi.common.hostmessages import Dying
+from ssi.node.base.hostline import HostLine
+
+logger = logging.getLogger(__name__)
+
+RB_POWER_OFF = 0x4321FEDC
+
+
+def power_off() -> None:
+    """Switch this node off at once."""
+    ctypes.CDLL(None).reboot(RB_POWER_OFF)
+
+
+def give_up(host: HostLine, why: str) -> None:
+    """Switch off this node, which cannot continue: the other nodes must do the recovery."""
+    logger.error("%s: switching off", why)
+    host.send(Dying(why))
+    power_off()

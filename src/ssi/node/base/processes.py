@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The processes of this kernel: their entries in /proc, and the start of the ramdisk's daemons."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from collections.abc import Collection, Mapping, Sequence
+
+from ssi.node.base.smallfiles import closing_fd, read_record
+
+WARDEN_LOG = "/var/log/cluster/warden.log"
+LOG = "/run/ssi/daemons.log"
+ON_ROOT = "/sysroot/"
+
+HZ = 100
+"""Ticks in a second, as the kernel tells them."""
+
+# Fields of /proc/PID/stat behind the name.
+STATE, PARENT, GROUP, SESSION, FLAGS = 0, 1, 2, 3, 6
+_USER, _SYSTEM, NICE, _THREADS, START, PAGES = 11, 12, 16, 17, 19, 21
+
+_EXITING = 0x4
+_NOT_EXECUTED = 0x40
+_KILLED = 1 << (signal.SIGKILL - 1)
+
+MAX_START_TIME = 2**34 - 1
+"""The largest result of start_of(): five years."""
+
+
+def start_process(
+    argv: Sequence[str], environment: Mapping[str, str] | None = None, *,
+    fds: Collection[int] = (), log_path: str = LOG,
+) -> int:  # fmt: skip
+    """Start `argv` in a session of its own, its output in a log; return its PID.
+
+    The process inherits `fds` under their numbers. This function uses neither subprocess nor
+    asyncio: corosync starts while these modules load.
+    """
+    # posix_spawn returns when the program has been read, and the root may block until ssid has had
+    # a dead node fenced. So a program of the ramdisk executes programs of the root.
+    if argv[0].startswith(ON_ROOT):
+        argv = ["busybox", "env", *argv]
+    log = os.open(log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
+    with closing_fd(log):
+        return os.posix_spawnp(
+            argv[0],
+            list(argv),
+            os.environ if environment is None else environment,
+            file_actions=[
+                (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
+                (os.POSIX_SPAWN_DUP2, log, 1),
+                (os.POSIX_SPAWN_DUP2, log, 2),
+                # dup2 onto itself keeps a descriptor open across the exec.
+                *((os.POSIX_SPAWN_DUP2, fd, fd) for fd in fds),
+            ],
+            setsid=True,
+        )
+
+
+def reap(pid: int) -> bool:
+    """Reap a child of ssid that has ended; False if the child still runs."""
+    with contextlib.suppress(ChildProcessError):
+        return os.waitpid(pid, os.WNOHANG)[0] == pid
+    return True
+
+
+def list_pids() -> list[int]:
+    """Return the PIDs of this kernel's processes."""
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def find_process(name: str) -> int:
+    """Return the PID of the ramdisk's process called `name`, or 0.
+
+    A process in another mount namespace is a user's and only bears the name.
+    """
+    own = os.readlink("/proc/self/ns/mnt")
+    for pid in list_pids():
+        try:
+            found = read_record(f"/proc/{pid}/comm").rstrip("\n") == name
+            if found and os.readlink(f"/proc/{pid}/ns/mnt") == own:
+                return pid
+        except OSError:
+            continue  # the process has just ended
+    return 0
+
+
+def list_userland() -> list[int]:
+    """Return the PIDs of all processes outside the ramdisk's mount namespace."""
+    own = os.readlink("/proc/self/ns/mnt")
+    pids = []
+    for pid in list_pids():
+        try:
+            # A kernel thread has no program (kdevtmpfs a namespace of its own); nor has a zombie.
+            os.readlink(f"/proc/{pid}/exe")
+            if os.readlink(f"/proc/{pid}/ns/mnt") != own:
+                pids.append(pid)
+        except OSError:
+            continue
+    return pids
+
+
+def list_exiting() -> list[int]:
+    """Return the processes that are closing their files, or whose first thread alone has ended."""
+    pids = []
+    for pid in list_pids():
+        with contextlib.suppress(OSError, IndexError):
+            fields = read_stat(pid)
+            if int(fields[FLAGS]) & _EXITING and (fields[0] != "Z" or int(fields[_THREADS]) > 1):
+                pids.append(pid)
+    return pids
+
+
+def is_ending(pid: int) -> bool:
+    """Return whether a process has ended, or will as soon as it can."""
+    try:
+        fields, status = read_stat(pid), read_record(f"/proc/{pid}/status")
+    except OSError:
+        return True
+    pending = [
+        line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd", "ShdP"))
+    ]
+    return (
+        fields[0] in "ZX"
+        or bool(int(fields[FLAGS]) & _EXITING)
+        or any(int(signals, 16) & _KILLED for signals in pending)
+    )
+
+
+def is_fork(pid: int) -> bool:
+    """Return whether a process still runs its parent's program: an exec may be about to follow."""
+    try:
+        return bool(int(read_stat(pid)[FLAGS]) & _NOT_EXECUTED)
+    except OSError:
+        return False
+
+
+def start_of(pid: int) -> int:
+    """Return when process `pid` began, in ticks since boot: PID and time identify a process."""
+    return int(read_stat(pid)[START])
+
+
+def read_stat(pid: int) -> list[str]:
+    """Return the fields of /proc/PID/stat behind the name; raises OSError."""
+    return read_record(f"/proc/{pid}/stat").rpartition(")")[2].split()
+
+
+def count_ran_s(fields: Sequence[str]) -> float:
+    """Return how long a process has used a CPU, by the fields of its stat."""
+    return (int(fields[_USER]) + int(fields[_SYSTEM])) / HZ
+
+
+def read_status(pid: int) -> dict[str, list[str]]:
+    """Return the words of /proc/PID/status; raises ProcessLookupError."""
+    try:
+        lines = read_record(f"/proc/{pid}/status").splitlines()
+    except OSError as error:
+        raise ProcessLookupError(pid) from error
+    return {key: value.split() for key, _, value in (line.partition(":") for line in lines)}

@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node's settings from the kernel command line: its number and its cluster."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from pathlib import Path
+
+from ssi.common.addresses import CLUSTER_ADDRESS
+from ssi.common.errors import UsageError
+from ssi.common.nodes import parse_node
+
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+"""Names this boot of the node."""
+
+MIRROR = "mirror"
+OF_WARDEN = Path("/run/warden/settings")
+"""The devices that a machine's warden has found, as kernel parameters."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Settings:
+    """A node's settings; read once at its start."""
+
+    node: int
+    cluster: str = "ssi"
+    token_ms: int = 1000
+    root: str = "/dev/ubda"
+    """A device, or MIRROR."""
+    half: str = ""
+    """A storage node's half of the mirror."""
+    alone: str = ""
+    """Set by an administrator who knows that the other half is lost."""
+    platform: str = "virtual"
+    swap: str = "/dev/ubdb"
+    line: str = "/dev/ttyS0"
+    streams: str = "/dev/ttyS2"
+    console: str = "tty0"
+    interface: str = "vec0"
+    address: str = CLUSTER_ADDRESS
+    """The cluster addresses, separated by commas."""
+
+    @property
+    def is_virtual(self) -> bool:
+        """Whether a supervisor runs this node; a machine has its own warden instead."""
+        return self.platform == "virtual"
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The cluster addresses, one by one."""
+        return tuple(self.address.split(","))
+
+
+def parse_settings(cmdline: str) -> Settings:
+    """Return the settings in the parameters ``ssi.KEY=VALUE`` of `cmdline`, or raise UsageError."""
+    parameters = (text.partition("=") for text in cmdline.split() if text.startswith("ssi."))
+    given = {key.removeprefix("ssi."): value for key, _, value in parameters}
+    kinds = {field.name: field.type for field in dataclasses.fields(Settings)}
+    if unknown := given.keys() - kinds.keys():
+        raise UsageError(f"kernel command line: unknown word ssi.{min(unknown)}")
+    if "node" not in given:
+        raise UsageError("kernel command line: ssi.node=N is missing")
+    node = parse_node(given.pop("node"))
+    token_ms = given.pop("token_ms", "1000")
+    if not re.fullmatch("[0-9]{1,9}", token_ms):
+        raise UsageError(f"kernel command line: ssi.token_ms={token_ms} is no number")
+    return Settings(node=node, token_ms=int(token_ms), **given)
+
+
+def read_settings() -> Settings:
+    """Return the settings of the running kernel."""
+    found = OF_WARDEN.read_text() if OF_WARDEN.exists() else ""
+    return parse_settings(f"{found} {Path('/proc/cmdline').read_text()}")

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Files that are read or written whole, in as few system calls as that takes.
+
+Python's open() makes four more calls to examine the file: a fifth of a millisecond on a virtual
+node. A move reads a hundred files, and `ps` two of each process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+
+_AT_ONCE = 64 * 1024
+_MODE = 0o666
+_PAGE = 4096
+
+
+@contextlib.contextmanager
+def closing_fd(fd: int) -> Iterator[int]:
+    """Yield a descriptor, and close it at the end."""
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def read_bytes(path: str | os.PathLike[str]) -> bytes:
+    """Return the contents of a file; raises OSError."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        # Files of /proc come in pieces, and do not know how long they are.
+        return b"".join(iter(lambda: os.read(fd, _AT_ONCE), b""))
+    finally:
+        os.close(fd)
+
+
+def read_record(path: str | os.PathLike[str]) -> str:
+    """Return a file of /proc that the kernel writes in one piece, as all of one process.
+
+    Raises OSError. For other files the single read returns only a part.
+    """
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        return os.read(fd, _AT_ONCE).decode(errors="replace")
+    finally:
+        os.close(fd)
+
+
+def read_text(path: str | os.PathLike[str]) -> str:
+    """Return the text in a file, with invalid UTF-8 replaced. Raises OSError."""
+    return read_bytes(path).decode(errors="replace")
+
+
+def write_bytes(path: str | os.PathLike[str], data: bytes, flags: int = os.O_TRUNC) -> None:
+    """Write `data` as a file's whole contents; with O_EXCL the file must be new. Raises OSError."""
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | flags, _MODE)
+    try:
+        with memoryview(data) as view:
+            written = 0
+            while written < len(view):
+                written += os.write(fd, view[written:])
+    finally:
+        os.close(fd)
+
+
+def read_line(path: str | os.PathLike[str]) -> str:
+    """Return the line that `write_line` has written; raises OSError."""
+    return read_text(path).partition("\n")[0]
+
+
+def write_line(path: str | os.PathLike[str], line: bytes) -> None:
+    """Write `line` at the start of a file, where old bytes may follow; raises OSError.
+
+    A killed writer leaves this line or the previous line: the kernel copies a page in one go.
+    """
+    if len(line) > _PAGE:
+        replace_file(path, line)
+    else:
+        write_bytes(path, line, flags=0)
+
+
+def forget_file(path: str) -> None:
+    """Remove a file, if it is there; raises OSError."""
+    with contextlib.suppress(FileNotFoundError):
+        os.unlink(path)  # noqa: PTH108 - a Path would take as long as the call
+
+
+def replace_file(path: str | os.PathLike[str], data: bytes) -> None:
+    """Replace a file's contents; a reader gets the whole old text or the whole new text.
+
+    Raises OSError.
+    """
+    fresh = f"{os.fspath(path)}.partial"
+    write_bytes(fresh, data)
+    os.rename(fresh, path)  # noqa: PTH104 - a Path would take as long as the call

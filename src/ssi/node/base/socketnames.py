@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Names of Unix sockets on the root, which peers see: image/kernel/patches/unix-elsewhere.patch."""
+
+from __future__ import annotations
+
+import dataclasses
+import struct
+from typing import Annotated
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError
+from ssi.common.wire import Message
+
+MAX_INODE = 2**64 - 1
+
+_PATH = 108
+_BOUND = struct.Struct(f"=Q{_PATH}s")
+SIZE = _BOUND.size
+"""Bytes of a packed name."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class SocketName:
+    """The name of one socket."""
+
+    inode: Annotated[int, range(MAX_INODE + 1)] = 0
+    """0 if the socket is not bound."""
+    path: Annotated[bytes, range(_PATH)] = b""
+    """The path as the socket's process gave it."""
+
+    @classmethod
+    def unpack(cls, packed: bytes) -> SocketName:
+        """Read a name from the kernel's format."""
+        inode, path = _BOUND.unpack(packed)
+        return cls(inode, path.rstrip(b"\0")) if inode else NAMELESS
+
+    def pack(self) -> bytes:
+        """Return the name in the kernel's format."""
+        return _BOUND.pack(self.inode, self.path)
+
+    @classmethod
+    def load(cls, message: Message) -> SocketName:
+        """Read a name from a message, or raise ProtocolError."""
+        name = wire.load(cls, message)
+        if bool(name.inode) != bool(name.path) or b"\0" in name.path:
+            raise ProtocolError(f"a socket called {name.path!r:.60}")
+        return name
+
+
+NAMELESS = SocketName()

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Background tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+
+def begin(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Start `work`, and run it at once up to its first wait: often to its end."""
+    loop = asyncio.get_running_loop()
+    if sys.version_info >= (3, 12):
+        return asyncio.Task(work, loop=loop, eager_start=True)
+    return loop.create_task(work)
+
+
+class Tasks:
+    """Tasks that no caller awaits: the event loop alone would let them be collected."""
+
+    def __init__(self) -> None:
+        self._all: set[asyncio.Task[Any]] = set()
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run `work` in the background."""
+        task = asyncio.get_running_loop().create_task(work)
+        self._track(task)
+        return task
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Run `work` at once up to its first wait, and then in the background."""
+        task = begin(work)
+        if not task.done():
+            self._track(task)
+        return task
+
+    def cancel(self) -> None:
+        """Cancel all tasks."""
+        for task in self._all:
+            task.cancel()
+
+    def _track(self, task: asyncio.Task[Any]) -> None:
+        self._all.add(task)
+        task.add_done_callback(self._all.discard)
+
+    async def wait(self) -> None:
+        """Wait until all tasks are done, successfully or not; cancellation ends only the wait."""
+        if self._all:
+            await asyncio.wait(self._all)
+
+    async def finish(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run `work` to its end, even if the caller is cancelled meanwhile."""
+        task = self.start(work)
+        if task.done():
+            return task.result()
+        # A caller that was cancelled does not ask for the error any more.
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        return await asyncio.shield(task)

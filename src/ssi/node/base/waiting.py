@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Waiting for descriptors, their close, and conditions without an event, such as kernel files."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+T = TypeVar("T")
+
+STEP_S = 0.02
+
+
+async def wait_until(true: Callable[[], bool], *, timeout_s: float, step_s: float = STEP_S) -> bool:
+    """Poll until `true()` holds; False if the time is up first."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            while not true():  # noqa: ASYNC110 - there is no event
+                await asyncio.sleep(step_s)
+    except TimeoutError:
+        return False
+    return True
+
+
+async def wait_at_most(timeout_s: float | None, work: Awaitable[object]) -> bool:
+    """Wait for `work`; if the time is up first, cancel `work` and return False."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            await work
+    except TimeoutError:
+        return False
+    return True
+
+
+async def wait_readable(fd: int) -> None:
+    """Wait until `fd` is readable: for a pidfd, until the process has ended."""
+    ready = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    loop.add_reader(fd, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(fd)
+
+
+async def wait_writable(fd: int) -> None:
+    """Wait until `fd` is writable."""
+    ready = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    loop.add_writer(fd, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_writer(fd)
+
+
+async def close_by_thread(fd: int) -> None:
+    """Close `fd` in a thread, where blocking is harmless, even if the caller is cancelled."""
+    # A cancellation would drop a call that to_thread() has not started yet.
+    loop = asyncio.get_running_loop()
+    await asyncio.shield(loop.run_in_executor(None, os.close, fd))
+
+
+async def by_own_thread(work: Callable[[], T]) -> T:
+    """Run `work` in its own thread, so that a wait for the root keeps no other thread busy."""
+    executor = ThreadPoolExecutor(1)
+    try:
+        return await asyncio.get_running_loop().run_in_executor(executor, work)
+    finally:
+        executor.shutdown(wait=False)

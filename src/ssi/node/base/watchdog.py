@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""If ssid's event loop stands still, a thread reports where: to the host, later on the console.
+
+The node's log would not do: the loop forwards its lines. The usual reasons are a long computation,
+and a call that waits for the root in the loop's thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import functools
+import os
+import queue
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+
+from ssi.common.hostmessages import Log
+from ssi.common.logline import now_us
+from ssi.node.base.hostline import HostLine
+from ssi.node.base.logs import NodeLog
+
+CONSOLE = "/dev/console"
+TURN_S = 2.0
+LOG_AFTER = 4
+CONSOLE_AFTER = 10
+"""Missed turns. They are counted, not timed: a pause of the whole node is one missed turn."""
+
+FRAMES = 12
+
+
+def _count_turns(
+    console: int, turns: queue.SimpleQueue[bool], turn_s: float, report: Callable[[str], None]
+) -> None:
+    missed = 0
+    while True:
+        try:
+            if not turns.get(timeout=turn_s):
+                return
+            missed = 0
+        except queue.Empty:
+            missed += 1
+        if missed == LOG_AFTER:
+            frame = sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
+            stack = "".join(traceback.format_stack(frame, FRAMES))
+            report(f"ERROR {__name__}: the event loop has stood still for {missed * turn_s:.0f} s "
+                   f"at\n{stack}")  # fmt: skip
+        elif missed == CONSOLE_AFTER:
+            # Not dump_traceback_later: that reads frames without the GIL, and can crash a loop
+            # that resumes.
+            faulthandler.dump_traceback(console)
+
+
+def _send_to_host(host: HostLine, log: NodeLog, text: str) -> None:
+    host.send_from_thread(Log(now_us(), log.format_line.view, "ssid", text))
+
+
+async def watch(host: HostLine, log: NodeLog, path: str = CONSOLE, turn_s: float = TURN_S) -> None:
+    """Report whenever the loop misses several turns of `turn_s`; until cancelled."""
+    console = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC)
+    turns: queue.SimpleQueue[bool] = queue.SimpleQueue()
+    report = functools.partial(_send_to_host, host, log)
+    thread = threading.Thread(
+        target=_count_turns, args=(console, turns, turn_s, report), daemon=True
+    )
+    thread.start()
+    try:
+        while True:
+            await asyncio.sleep(turn_s)
+            turns.put(True)
+    finally:
+        turns.put(False)
+        thread.join()
+        os.close(console)

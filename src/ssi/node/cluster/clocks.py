@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The nodes' clocks agree: all nodes follow the init node, which follows its machine's clock.
+
+A node asks the init node for the time a few times and takes the quickest answer. The node slews its
+own clock, or sets a clock that is far off. The uncertainty is half of the round trip.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import dataclasses
+import logging
+import time
+
+from ssi.common.errors import SsiError
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+
+logger = logging.getLogger(__name__)
+
+EVERY_S = 8.0
+TIMEOUT_S = 2.0
+SAMPLES = 4
+
+CALM_S = 0.001
+"""A smaller difference is left alone."""
+
+STEP_S = 0.25
+"""A larger difference is not slewed: slewing takes 2000 times as long as the difference."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Sample:
+    """The result of one request: how far the other clock is ahead, and the uncertainty."""
+
+    ahead_s: float
+    doubt_s: float
+
+
+def take_sample(before_s: float, theirs_s: float, after_s: float) -> Sample:
+    """Return the sample for another clock that showed `theirs_s` between two local times."""
+    return Sample(theirs_s - (before_s + after_s) / 2, (after_s - before_s) / 2)
+
+
+def correction(samples: list[Sample]) -> float:
+    """Return the clock's correction in seconds: 0 if the difference is uncertain or tiny."""
+    best = min(samples, key=lambda sample: sample.doubt_s)
+    return best.ahead_s if abs(best.ahead_s) > max(best.doubt_s, CALM_S) else 0.0
+
+
+class _TimeVal(ctypes.Structure):
+    _fields_ = (("seconds", ctypes.c_long), ("microseconds", ctypes.c_long))
+
+
+def correct_clock(by_s: float) -> None:
+    """Move this kernel's clock by `by_s` seconds: slowly if the correction is small."""
+    if abs(by_s) > STEP_S:
+        logger.warning("the clock is set by %+.3f s", by_s)
+        time.clock_settime(time.CLOCK_REALTIME, time.time() + by_s)
+        return
+    microseconds = round(by_s * 1e6)
+    delta = _TimeVal(0, microseconds)
+    if ctypes.CDLL(None, use_errno=True).adjtime(ctypes.byref(delta), None):
+        logger.warning("adjtime: errno %d", ctypes.get_errno())
+
+
+class GetTime(Request[float], kind="clock"):
+    """Asks for the node's Unix time in seconds."""
+
+
+class Clocks:
+    """Keeps this node's clock with the init node's."""
+
+    def __init__(self, cluster: Cluster, ics: Ics) -> None:
+        self._cluster = cluster
+        self._ics = ics
+        ics.serve(GetTime.answered_by(self._answer))
+
+    async def _answer(self, _: GetTime, __: Call) -> float:
+        return time.time()
+
+    async def run(self) -> None:
+        """Correct the clock from time to time, and when there is another init node."""
+        while True:
+            leader = self._leader
+            if leader is not None and leader != self._cluster.node:
+                await self._follow(leader)
+            await wait_at_most(EVERY_S, self._wait_other(leader))
+
+    async def _wait_other(self, leader: int | None) -> None:
+        await self._cluster.changes.wait_for(lambda: self._leader != leader)
+
+    @property
+    def _leader(self) -> int | None:
+        return self._cluster.state.view.init_node
+
+    async def _follow(self, leader: int) -> None:
+        try:
+            samples = [await self._sample(leader) for _ in range(SAMPLES)]
+        except SsiError as error:
+            logger.info("clock: %s", error)
+            return
+        if by_s := correction(samples):
+            correct_clock(by_s)
+
+    async def _sample(self, leader: int) -> Sample:
+        before = time.time()
+        theirs = await self._ics.ask(leader, GetTime(), timeout_s=TIMEOUT_S)
+        return take_sample(before, theirs, time.time())

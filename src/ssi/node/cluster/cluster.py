@@ -1,0 +1,320 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's part in the replicated state: ssid joins the group, proposes, reports changes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import time
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.errors import ProtocolError, TimedOut
+from ssi.common.hostmessages import Died, Membership
+from ssi.common.nodes import fold_nodes
+from ssi.node.base.hostline import HostLine
+from ssi.node.base.logs import set_view
+from ssi.node.base.smallfiles import replace_file
+from ssi.node.cluster.cpg import MAX_MESSAGE, Change, Group
+from ssi.node.cluster.members import Members, retry
+from ssi.node.cluster.quorum import CorosyncError
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.replica import Do, GroupMessage, Replica, Snapshot, parse_message
+from ssi.node.cluster.state.state import MACHINE, State
+from ssi.node.cluster.state.view import Coming, NodeState, SetState, View
+
+logger = logging.getLogger(__name__)
+
+GROUP = "ssi"
+SAVED = Path("/run/ssi/state.json")
+BUSY_S = 0.005
+AGAIN_S = 1.0
+
+OnChange = Callable[[State, State], None]
+
+
+def _read_saved() -> Snapshot[State] | None:
+    """Return the state that the previous ssid saved, None if there is none."""
+    try:
+        return Snapshot.load(MACHINE, json.loads(SAVED.read_text()))
+    except FileNotFoundError:
+        return None
+    except (ValueError, ProtocolError):
+        logger.exception("%s", SAVED)
+        return None
+
+
+class Cluster:
+    """The cluster's state as this node knows it."""
+
+    def __init__(self, node: int, boot: str, members: Members, host: HostLine) -> None:
+        self.node = node
+        self.boot = boot
+        self.changes = Changes()
+        """Notified after each change of the state, and of the nodes that know the state."""
+        self.on_change: list[OnChange] = []
+        self._members = members
+        self._host = host
+        self._said: Membership | None = None
+        self._replica: Replica[State] = Replica(node, MACHINE, _read_saved())
+        self._notified = State()
+        self._knew: Snapshot[State] | None = None
+        self._run = time.time_ns()
+        """Higher than any earlier run: members recognise late operations of earlier runs as old."""
+        self._number = 0
+        self._outstanding: dict[int, Do] = {}
+        self._results: dict[int, asyncio.Future[tuple[State, int]]] = {}
+        self._lost: set[int] = set()
+        """Nodes that have left us, and whose death is not confirmed."""
+        self._dead: dict[int, tuple[str, str]] = {}
+        """Each node's last confirmed death: the boot ID, and the cause."""
+        self._queue: deque[bytes] = deque()
+        self._group: Group | None = None
+        host.on(Died, self._on_died)
+        members.on_facts = self._learn
+
+    @property
+    def known(self) -> State | None:
+        """The state, None while it is not known."""
+        return self._replica.known.state if self._replica.known else None
+
+    @property
+    def state(self) -> State:
+        """The state; an empty state while the real state is not known."""
+        return self.known or MACHINE.begin
+
+    @property
+    def latest(self) -> State:
+        """The last known state. A running node may have to ask for the state again."""
+        return self._notified
+
+    async def run(self) -> None:
+        """Ask again from time to time while the state is not known, until cancelled."""
+        while True:
+            await asyncio.sleep(AGAIN_S)
+            if self._group:
+                self._take(self._replica.ask_again())
+
+    async def wait_known(self, *, timeout_s: float | None = None) -> State:
+        """Wait until the state is known; return it. Raises TimedOut."""
+        if self.known:
+            return self.known
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self.changes.wait_for(lambda: self.known is not None)
+        except TimeoutError as error:
+            raise TimedOut(
+                f"node{self.node} has not learnt the cluster's state in {timeout_s:.0f} s",
+                hint="`ssi ls -v` on the host shows what each node sees",
+            ) from error
+        assert self.known
+        return self.known
+
+    # -- the group -------------------------------------------------------------------------------
+
+    async def join(self) -> None:
+        """Join the group of all daemons."""
+        self._group = await retry(lambda: Group(GROUP, self._on_message, self._on_group_change))
+        asyncio.get_running_loop().add_reader(self._group.fileno(), self._dispatch)
+        await retry(self._group.join)
+        self._learn()
+
+    def _dispatch(self) -> None:
+        assert self._group
+        try:
+            self._group.dispatch()
+        except CorosyncError:
+            self._part()
+
+    def _part(self) -> None:
+        """Drop the group, as corosync is gone. Members notices the loss too, and acts."""
+        if self._group:
+            asyncio.get_running_loop().remove_reader(self._group.fileno())
+            self._group = None
+            self._queue.clear()
+
+    def _learn(self) -> None:
+        ring = self._members.view.members if self._members.view else ()
+        self._take(self._replica.learn(
+            voter=self._members.votes, founder=self._members.founds, ring=frozenset(ring)
+        ))  # fmt: skip
+
+    def _on_group_change(self, change: Change) -> None:
+        self._lost |= change.lost
+        # A node that was away may have continued without this node, or the other way round.
+        firm = not change.merged & self._lost
+        if not self._members.votes and change.lost:
+            firm = False
+        self._take(self._replica.change(change.members, change.left, change.joined, firm=firm))
+
+    def _on_message(self, sender: int, data: bytes) -> None:
+        try:
+            self._take(self._replica.deliver(sender, parse_message(data)))
+        except ProtocolError as error:
+            logger.warning("refused from the group, node%d: %s", sender, error)
+
+    def _take(self, messages: list[GroupMessage]) -> None:
+        """Record the changes that a call of the replica made, and send the replica's messages."""
+        known, knew = self._replica.known, self._knew
+        self._knew = known
+        if known is not None and known is not knew:
+            replace_file(SAVED, wire.encode(known))
+            self._settle(known)
+            if knew is None:
+                self._repeat()
+                self._report_deaths()
+            self._notify(known.state)
+        for message in messages:
+            self._send(message)
+        self.changes.notify()
+
+    def _notify(self, now: State) -> None:
+        before, self._notified = self._notified, now
+        if before.view.number != now.view.number:
+            set_view(now.view.number)
+            logger.info("view %d: %s", now.view.number, fold_nodes(now.view.members))
+        self._tell_host(now.view)
+        for callback in self.on_change:
+            callback(before, now)
+
+    def _tell_host(self, view: View) -> None:
+        said = Membership(
+            view.number, list(view.members), view.init_node or 0, view.state_of(self.node).value
+        )
+        if said != self._said:
+            self._said = said
+            self._host.send(said)
+
+    def _send(self, message: GroupMessage) -> None:
+        if self._group is None:
+            return
+        data = wire.encode(message)
+        if len(data) > MAX_MESSAGE:
+            logger.error("too large for the group: %.80r", data)
+            return
+        seen = b'{"is":"seen"'
+        if data.startswith(seen) and self._queue and self._queue[-1].startswith(seen):
+            self._queue.pop()
+        self._queue.append(data)
+        if len(self._queue) == 1:
+            self._flush()
+
+    def _flush(self) -> None:
+        while self._queue and self._group:
+            try:
+                sent = self._group.send(self._queue[0])
+            except CorosyncError:
+                self._part()
+                return
+            if not sent:
+                asyncio.get_running_loop().call_later(BUSY_S, self._flush)
+                return
+            self._queue.popleft()
+
+    def _on_died(self, died: Died) -> None:
+        """Record a death that the host confirms; all members propose it, as any may die next."""
+        cause = "the node has left" if died.left else "the node is dead"
+        self._dead[died.node] = (died.boot, cause)
+        self._lost.discard(died.node)
+        self._report_deaths()
+
+    def _report_deaths(self) -> None:
+        view = self.state.view
+        for node, (boot, cause) in self._dead.items():
+            if view.is_alive(node, boot):
+                self.set_state(node, NodeState.KCLEANUP, cause)
+
+    # -- operations ------------------------------------------------------------------------------
+
+    def _settle(self, known: Snapshot[State]) -> None:
+        """Stop repeating this node's operations that have been applied."""
+        run, last = known.marks.get(self.node, (-1, 0))
+        if run != self._run:
+            return
+        for number in [n for n in self._outstanding if n <= last]:
+            del self._outstanding[number]
+            if (result := self._results.pop(number, None)) and not result.done():
+                result.set_result((known.state, known.index))
+
+    def _repeat(self) -> None:
+        """Resend pending operations: a delivery while the state was unknown had no effect."""
+        for _, message in sorted(self._outstanding.items()):
+            self._send(message)
+
+    def propose(self, operation: Operation[Any]) -> int:
+        """Propose an operation without waiting; return its number."""
+        self._number += 1
+        message = Do(self._run, self._number, operation.dump())
+        self._outstanding[self._number] = message
+        if self._replica.known:
+            self._send(message)
+        return self._number
+
+    async def commit(self, operation: Operation[Any], *, timeout_s: float) -> State:
+        """Propose an operation; return the resulting state once every living node has that state.
+
+        From then on the operation cannot be lost while one of these nodes lives. Raises TimedOut;
+        the operation may still be applied later.
+        """
+        result: asyncio.Future[tuple[State, int]] = asyncio.get_running_loop().create_future()
+        number = self.propose(operation)
+        self._results[number] = result
+        late: set[int] = set()
+        try:
+            async with asyncio.timeout(timeout_s):
+                state, index = await result
+                while late := self._ignorant(index):
+                    await self.changes.wait()
+        except TimeoutError as error:
+            raise TimedOut(
+                f"not done within {timeout_s:.0f} s: node {fold_nodes(late or {self.node})} does "
+                "not know of the change", hint="`cluster -v` shows which nodes are up",
+            ) from error  # fmt: skip
+        finally:
+            self._results.pop(number, None)
+        return state
+
+    async def wait_shared(self) -> None:
+        """Wait until every living node knows the state that this node has now."""
+        await self.wait_known()
+        assert self._replica.known
+        index = self._replica.known.index
+        await self.changes.wait_for(lambda: not self._ignorant(index))
+
+    def _ignorant(self, index: int) -> set[int]:
+        """Return the living nodes that have not come as far as `index`."""
+        alive = self.known.view.alive if self.known else frozenset({self.node})
+        return {n for n in alive if self._replica.seen.get(n, -1) < index}
+
+    def set_state(self, node: int, state: NodeState, cause: str) -> None:
+        """Propose that `node` enters `state`, if the node's present state allows that."""
+        self.propose(self._make_state_change(node, state, cause))
+
+    async def commit_state(
+        self, node: int, state: NodeState, cause: str, *, timeout_s: float
+    ) -> None:
+        """Propose a node's state, and wait until every living node knows; raises TimedOut."""
+        await self.commit(self._make_state_change(node, state, cause), timeout_s=timeout_s)
+
+    def _make_state_change(self, node: int, state: NodeState, cause: str) -> SetState:
+        boot = self.known.view.boot_of(node) if self.known else self.boot
+        return SetState(node, boot, state, time.time(), cause)
+
+    async def come(self) -> None:
+        """Propose that this node is coming up; return when the view has this boot."""
+        state = await self.wait_known()
+        if not state.view.is_alive(self.node, self.boot):
+            self.propose(Coming(self.node, self.boot, time.time()))
+        await self.changes.wait_for(lambda: self.state.view.boot_of(self.node) == self.boot)
+
+    async def rise(self) -> None:
+        """Propose that this node is up, with the root mounted; return when the node is a member."""
+        await self.come()
+        self.set_state(self.node, NodeState.UP, "the node has mounted the root")
+        before = {NodeState.NEVERUP, NodeState.COMINGUP}
+        await self.changes.wait_for(lambda: self.state.view.state_of(self.node) not in before)

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""corosync's closed process groups through libcpg: messages that all members get in one order."""
+
+from __future__ import annotations
+
+import ctypes
+import dataclasses
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from ssi.node.cluster.quorum import Connection
+
+CPG_TYPE_AGREED = 2
+CPG_REASON_NODEDOWN = 3
+CPG_REASON_NODEUP = 4
+MAX_NAME = 128
+MAX_MESSAGE = 900_000
+"""Bytes. corosync takes about 1 MB in one message."""
+
+
+class _Name(ctypes.Structure):
+    _fields_ = (("length", ctypes.c_uint32), ("value", ctypes.c_char * MAX_NAME))
+
+
+class _Address(ctypes.Structure):
+    _fields_ = (("node", ctypes.c_uint32), ("pid", ctypes.c_uint32), ("reason", ctypes.c_uint32))
+
+
+class _Iovec(ctypes.Structure):
+    _fields_ = (("base", ctypes.c_char_p), ("length", ctypes.c_size_t))
+
+
+# cpg.h: handle, group, node, pid, message, its length
+_DELIVER = ctypes.CFUNCTYPE(
+    None, ctypes.c_uint64, ctypes.POINTER(_Name), ctypes.c_uint32, ctypes.c_uint32,
+    ctypes.c_void_p, ctypes.c_size_t,
+)  # fmt: skip
+# cpg.h: handle, group, then the present, the departed and the joined members, each with a count
+_LIST = (ctypes.POINTER(_Address), ctypes.c_size_t)
+_CHANGE = ctypes.CFUNCTYPE(
+    None, ctypes.c_uint64, ctypes.POINTER(_Name), *_LIST, *_LIST, *_LIST
+)  # fmt: skip
+
+
+class _Callbacks(ctypes.Structure):
+    _fields_ = (("deliver", _DELIVER), ("change", _CHANGE))
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Change:
+    """A change of the group, in node numbers: each node has one process in the group.
+
+    `lost` members left together with their node. `merged` members joined together with their node,
+    and have worked without this node until now.
+    """
+
+    members: frozenset[int]
+    left: frozenset[int]
+    joined: frozenset[int]
+    lost: frozenset[int]
+    merged: frozenset[int]
+
+
+def _read_change(lists: tuple[Any, ...]) -> Change:
+    members, left, joined = (
+        [(entries[i].node, entries[i].reason) for i in range(count)]
+        for entries, count in zip(lists[::2], lists[1::2], strict=True)
+    )
+    return Change(
+        members=frozenset(node for node, _ in members),
+        left=frozenset(node for node, _ in left),
+        joined=frozenset(node for node, _ in joined),
+        lost=frozenset(node for node, reason in left if reason == CPG_REASON_NODEDOWN),
+        merged=frozenset(node for node, reason in joined if reason == CPG_REASON_NODEUP),
+    )
+
+
+class Group(Connection):
+    """Membership in one process group."""
+
+    def __init__(
+        self, name: str, on_message: Callable[[int, bytes], None],
+        on_change: Callable[[Change], None],
+    ) -> None:  # fmt: skip
+        """Connect to corosync, or raise CorosyncError: while it starts, try again."""
+        self._on_message = on_message
+        self._on_change = on_change
+        self._pending: deque[Change | tuple[int, bytes]] = deque()
+        # A reference stays here, or the C library would call freed memory.
+        self._callbacks = _Callbacks(_DELIVER(self._deliver), _CHANGE(self._change))
+        super().__init__("cpg", 4, ctypes.byref(self._callbacks))
+        self._name = _Name(len(name), name.encode())
+
+    def join(self) -> None:
+        """Join the group; `on_change` reports the completion. Raises CorosyncError."""
+        self.call("join", ctypes.byref(self._name))
+
+    # An exception in a callback would end in the C library: the callbacks only queue their input.
+
+    def _deliver(
+        self, _: int, __: object, node: int, ___: int, message: int | None, length: int
+    ) -> None:
+        self._pending.append((node, ctypes.string_at(message or 0, length)))
+
+    def _change(self, _: int, __: object, *lists: Any) -> None:  # noqa: ANN401 - ctypes pointers
+        self._pending.append(_read_change(lists))
+
+    def send(self, message: bytes) -> bool:
+        """Send `message` to all members, us included. False: corosync is busy, try again.
+
+        Raises CorosyncError.
+        """
+        vector = _Iovec(message, len(message))
+        return self.is_taken("mcast_joined", CPG_TYPE_AGREED, ctypes.byref(vector), 1)
+
+    def dispatch(self) -> None:
+        """Deliver pending messages and changes; raise CorosyncError when corosync is gone."""
+        super().dispatch()
+        while self._pending:
+            what = self._pending.popleft()
+            if isinstance(what, Change):
+                self._on_change(what)
+            else:
+                self._on_message(*what)

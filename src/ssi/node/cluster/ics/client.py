@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The calls that this ssid makes over one connection."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Generic, TypeVar
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.wire import Message
+from ssi.node.cluster.ics.parts import WINDOW, Outlet, Receiver, Sender, render
+
+MAX_CALLS = 4096
+"""Calls over one connection at a time; further callers wait."""
+
+MAX_ID = 2**53
+
+
+A = TypeVar("A")
+T = TypeVar("T")
+
+
+class Stream(Generic[A]):
+    """An outgoing call: parts go both ways until the answer comes."""
+
+    def __init__(self, number: int, outlet: Outlet, answer_type: object) -> None:
+        self.number = number
+        self._answer_type = answer_type
+        self._outlet = outlet
+        self._sender = Sender(number, outlet)
+        self._receiver = Receiver(number, outlet)
+        self._answer: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
+        # An answer that no task awaits is not an error.
+        self._answer.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+    async def send(self, payload: object) -> None:
+        """Send a part; waits while the peer is busy. A part after the answer is discarded."""
+        await self._sender.send(payload)
+
+    def finish(self) -> None:
+        """Say that no more parts follow."""
+        self._sender.finish()
+
+    async def receive(self, kind: type[T]) -> T | None:
+        """Return the next part from the other side, None when there is only the answer left."""
+        return await self._receiver.receive(kind)
+
+    async def answer(self) -> A:
+        """Return the answer; raise the peer's SsiError, or NodeLost if no answer will come."""
+        answer: A = wire.get(await asyncio.shield(self._answer), "payload", self._answer_type)
+        return answer
+
+    def cancel(self) -> None:
+        """Cancel the peer's handler for this call, unless the call has ended."""
+        if not self._answer.done():
+            self.end(SsiError("the call was cancelled"))
+            self._outlet.post(render("cancel", id=self.number))
+
+    def on_message(self, kind: str, message: Message, size: int) -> None:
+        """Handle the peer's message about this call, or raise ProtocolError."""
+        if kind == "part":
+            payload = wire.get_object(message, "payload")
+            if not self._answer.done():
+                self._receiver.put(payload, size)
+        elif kind == "credit":
+            count = wire.get_int(message, "bytes", 1, WINDOW)
+            if not self._answer.done():
+                self._sender.add(count)
+        else:
+            self._on_answer(message)
+
+    def _on_answer(self, message: Message) -> None:
+        try:
+            wire.raise_error(message)
+            if "payload" not in message:
+                raise ProtocolError("an answer without the field 'payload'")
+            self.end(message)
+        except ProtocolError as error:
+            # A ProtocolError that came as the answer is not a fault of this connection.
+            if "error" not in message or message["error"] != ProtocolError.code:
+                raise
+            self.end(error)
+        except SsiError as error:
+            self.end(error)
+
+    def end(self, outcome: Message | SsiError) -> None:
+        """End the call with `outcome`."""
+        if self._answer.done():
+            return
+        if isinstance(outcome, SsiError):
+            self._answer.set_exception(outcome)
+        else:
+            self._answer.set_result(outcome)
+        self._sender.end()
+        self._receiver.end()
+
+
+class Client:
+    """All outgoing calls over one connection."""
+
+    def __init__(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self._last = 0
+        self._streams: dict[int, Stream[Any]] = {}
+        self._slots = asyncio.Semaphore(MAX_CALLS)
+        self._lost: SsiError | None = None
+
+    async def call(
+        self, name: str, payload: object, answer_type: object, *, alone: bool = False
+    ) -> Stream[Any]:
+        """Begin a call; `alone` says that no parts follow. Raises a lost connection's error."""
+        await self._slots.acquire()
+        if self._lost:
+            self._slots.release()
+            raise self._lost
+        number = self._last + 1
+        try:
+            line = render("call", id=number, name=name, alone=alone, payload=payload)
+        except BaseException:
+            self._slots.release()
+            raise
+        self._last = number
+        self._streams[number] = stream = Stream[Any](number, self._outlet, answer_type)
+        self._outlet.post(line)
+        try:
+            await self._outlet.drain()
+        except BaseException:
+            stream.cancel()
+            raise
+        return stream
+
+    def on_message(self, message: Message, size: int) -> None:
+        """Take a message from the other side, or raise ProtocolError."""
+        kind = wire.get_word(message, "is", ("answer", "part", "credit"))
+        number = wire.get_int(message, "id", 1, MAX_ID)
+        if number not in self._streams:
+            raise ProtocolError(f"{kind} for call {number}, of which there is none")
+        self._streams[number].on_message(kind, message, size)
+        if kind == "answer":
+            # Not before: the peer still counts a cancelled call during its cleanup.
+            del self._streams[number]
+            self._slots.release()
+
+    def end(self, error: SsiError) -> None:
+        """The connection is gone: all calls end by `error`."""
+        self._lost = error
+        for stream in self._streams.values():
+            stream.end(error)
+            self._slots.release()
+        self._streams.clear()

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The gate accepts connections, and refuses each peer that is not an ssid of the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import logging
+import socket
+from collections.abc import Iterator, Mapping
+
+from ssi.common.errors import ProtocolError
+from ssi.node.base.accepting import accept
+from ssi.node.base.complaints import Complaints
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.ics.connection import HELLO_S, Connection
+from ssi.node.cluster.ics.endpoints import Endpoints
+from ssi.node.cluster.ics.hello import Hello
+from ssi.node.cluster.ics.known import Known
+from ssi.node.cluster.ics.secure import Security
+from ssi.node.cluster.ics.server import Handler, Server
+
+logger = logging.getLogger(__name__)
+
+STRANGERS = 64
+STRANGERS_EACH = 8
+"""Connections whose hello has not come, in all and from one address."""
+
+KNOWN_S = 2.0
+"""Time for a new node to appear in the view: the node's connection may arrive first."""
+
+AGAIN_S = 0.1
+MANY = 256
+
+
+class Gate:
+    """Lets other nodes' daemons in and has their calls answered."""
+
+    def __init__(self, known: Known, handlers: Mapping[str, Handler], endpoints: Endpoints) -> None:
+        self._known = known
+        self._handlers = handlers
+        self._endpoints = endpoints
+        self._strangers: collections.Counter[str] = collections.Counter()
+        self._guests: dict[int, Connection] = {}
+        self._complaints: dict[str, Complaints] = {}
+        known.on_loss.append(self._lose)
+
+    def _lose(self, node: int) -> None:
+        if node in self._guests:
+            self._guests[node].drop()
+
+    def _complain(self, address: str, text: object) -> None:
+        # Each address has its own rate limit, as long as the addresses are few.
+        key = address if address in self._complaints or len(self._complaints) < MANY else ""
+        self._complaints.setdefault(key, Complaints(logger)).add(f"refused from {address}", text)
+
+    async def run(self, security: Security) -> None:
+        """Serve until cancelled."""
+        with self._endpoints.listen(self._known.own.node) as listener:
+            async with asyncio.TaskGroup() as group:
+                while True:
+                    try:
+                        come, (address, port) = await accept(listener)
+                    except OSError as error:
+                        # No descriptor or memory is left: wait until some are released.
+                        logger.warning("accept: %s", error)
+                        await asyncio.sleep(AGAIN_S)
+                    else:
+                        group.create_task(self._receive(come, address, port, security))
+
+    async def _receive(
+        self, come: socket.socket, address: str, port: int, security: Security
+    ) -> None:
+        try:
+            with self._as_stranger(come, address, port):
+                connection, hello = await self._admit(come, address, security)
+        except TimeoutError:
+            self._complain(address, f"no hello within {HELLO_S:g} s")
+        except (OSError, ProtocolError) as error:
+            self._complain(address, error)
+        else:
+            await self._serve(connection, hello)
+
+    @contextlib.contextmanager
+    def _as_stranger(self, come: socket.socket, address: str, port: int) -> Iterator[None]:
+        try:
+            self._check_capacity(address, port)
+        except ProtocolError:
+            come.close()
+            raise
+        self._strangers[address] += 1
+        try:
+            yield
+        finally:
+            self._strangers[address] -= 1
+            self._strangers += collections.Counter()  # forgets addresses without connections
+
+    def _check_capacity(self, address: str, port: int) -> None:
+        if port not in self._endpoints.sources:
+            raise ProtocolError(f"the peer comes from port {port}, which is not reserved")
+        if self._strangers.total() >= STRANGERS or self._strangers[address] >= STRANGERS_EACH:
+            raise ProtocolError("too many connections without a hello")
+
+    async def _admit(
+        self, come: socket.socket, address: str, security: Security
+    ) -> tuple[Connection, Hello]:
+        """Return a connection with a daemon of the cluster, and its hello."""
+        async with asyncio.timeout(HELLO_S):
+            connection = await Connection.accept(come, security.come)
+            try:
+                hello = await connection.receive_hello()
+                if address != self._endpoints.address(hello.node):
+                    raise ProtocolError(f"the peer says that it is node{hello.node}")
+                await self._wait_known(hello)
+            except ProtocolError as error:
+                await connection.refuse(error)
+                raise
+            except BaseException:
+                connection.drop()
+                raise
+        return connection, hello
+
+    async def _wait_known(self, hello: Hello) -> None:
+        await wait_at_most(KNOWN_S, self._known.changes.wait_for(lambda: self._known.admits(hello)))
+        self._known.check(hello)
+
+    async def _serve(self, connection: Connection, hello: Hello) -> None:
+        """Answer the calls of one node until the connection ends."""
+        self._lose(hello.node)  # the node's ssid has been restarted
+        self._guests[hello.node] = connection
+        connection.greet(self._known.own)
+        try:
+            async with asyncio.TaskGroup() as group:
+                server = Server(hello.node, connection, self._handlers, group)
+                try:
+                    await connection.run(server.on_message, answers=True)
+                except ProtocolError as error:
+                    self._complain(connection.address, error)
+                finally:
+                    connection.drop()
+                    server.end()
+        finally:
+            if self._guests.get(hello.node) is connection:
+                del self._guests[hello.node]

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Internode communication: the calls that this ssid serves, and the calls that it makes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hmac
+from collections.abc import AsyncIterator, Callable
+
+from ssi.common.addresses import node_name
+from ssi.common.errors import ProtocolError, TimedOut
+from ssi.node.cluster.ics.client import Client, Stream
+from ssi.node.cluster.ics.endpoints import Endpoints
+from ssi.node.cluster.ics.gate import Gate
+from ssi.node.cluster.ics.hello import Hello
+from ssi.node.cluster.ics.known import Known
+from ssi.node.cluster.ics.link import Link
+from ssi.node.cluster.ics.own import ask_self
+from ssi.node.cluster.ics.request import A, Request
+from ssi.node.cluster.ics.secure import KEY_BYTES, Security, make_security
+from ssi.node.cluster.ics.server import Call, Handler
+from ssi.node.cluster.state.view import View
+
+__all__ = ["Call", "Handler", "Ics", "Ping", "Request", "Stream"]
+
+MakeSecurity = Callable[[bytes, str], Security]
+
+
+class Ping(Request[None], kind="ping"):
+    """The answer is enough to know that the daemon is there."""
+
+
+async def _answer_ping(_request: Ping, _call: Call) -> None:
+    pass
+
+
+class Ics:
+    """This ssid's ICS endpoint. A node calls itself by the same rules, without a connection."""
+
+    def __init__(
+        self, node: int, cluster: str, boot: str, *,
+        endpoints: Endpoints | None = None, secure: MakeSecurity = make_security,
+    ) -> None:  # fmt: skip
+        self.node = node
+        self._endpoints = endpoints or Endpoints()
+        self._secure = secure
+        self._known = Known(Hello(cluster, node, boot))
+        self._handlers: dict[str, Handler] = dict([Ping.answered_by(_answer_ping)])
+        self._gate = Gate(self._known, self._handlers, self._endpoints)
+        self._key: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self._ready = asyncio.Event()
+        self._own: Client | None = None
+        self._make_link: Callable[[int], Link] | None = None
+        self._links: dict[int, Link] = {}
+        self._known.on_loss.append(self._lose)
+
+    def serve(self, *entries: tuple[str, Handler]) -> None:
+        """Answer requests; Request.answered_by makes an entry."""
+        self._handlers.update(entries)
+
+    def set_members(self, view: View) -> None:
+        """Admit the living nodes of `view`; end the calls to other nodes."""
+        self._known.set_members(view)
+
+    def set_key(self, key: bytes) -> None:
+        """Take the cluster's key from the host; ICS cannot work without the key."""
+        if len(key) != KEY_BYTES:
+            raise ProtocolError(f"a key of {len(key)} bytes")
+        if not self._key.done():
+            self._key.set_result(key)
+
+    async def wait_key(self) -> None:
+        """Wait until the cluster's key is known."""
+        await self._key
+
+    def sign(self, text: str) -> bytes:
+        """Return a signature of `text` that only a node with the key can compute."""
+        return hmac.digest(self._key.result(), text.encode(), "sha256")
+
+    async def run(self) -> None:
+        """Talk to the other nodes until cancelled."""
+        security = self._secure(await self._key, node_name(self.node))
+        async with asyncio.TaskGroup() as group:
+            self._own = ask_self(self.node, self._handlers, group)
+            self._make_link = lambda node: Link(node, self._known, self._endpoints, security, group)
+            self._ready.set()
+            await self._gate.run(security)
+
+    def _lose(self, node: int) -> None:
+        if link := self._links.pop(node, None):
+            link.lose()
+
+    async def _find(self, node: int) -> Client:
+        self._known.check_alive(node)
+        await self._ready.wait()
+        if node == self.node:
+            assert self._own
+            return self._own
+        if node not in self._links:
+            assert self._make_link
+            self._links[node] = self._make_link(node)
+        return await self._links[node].find()
+
+    async def ask(self, node: int, request: Request[A], *, timeout_s: float) -> A:
+        """Return the answer of `node` to a request.
+
+        Raises the node's SsiError, NodeLost when the node dies or cannot be reached, or TimedOut.
+        """
+        try:
+            async with asyncio.timeout(timeout_s), self.call(node, request, alone=True) as it:
+                return await it.answer()
+        except TimeoutError as error:
+            raise TimedOut(f"node{node} did not answer within {timeout_s:g} s") from error
+
+    @contextlib.asynccontextmanager
+    async def call(
+        self, node: int, request: Request[A], *, alone: bool = False
+    ) -> AsyncIterator[Stream[A]]:
+        """Begin a call in which both sides send parts; an exit before the answer cancels the call.
+
+        With `alone` the caller sends no parts. Raises NodeLost when `node` cannot be reached.
+        """
+        stream = await (await self._find(node)).call(
+            request.KIND, request, request.find_answer_type(), alone=alone
+        )
+        try:
+            yield stream
+        finally:
+            stream.cancel()

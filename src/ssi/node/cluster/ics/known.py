@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The nodes that may talk: the living nodes of the view, each in its present boot."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from ssi.common.changes import Changes
+from ssi.common.errors import NodeLost, ProtocolError
+from ssi.node.cluster.ics.hello import Hello
+from ssi.node.cluster.state.view import View
+
+
+class Known:
+    """The nodes that may talk, and the callbacks for nodes that no longer may."""
+
+    def __init__(self, own: Hello) -> None:
+        self.own = own
+        self.changes = Changes()
+        self.on_loss: list[Callable[[int], None]] = []
+        """Called with each node that has died or rebooted."""
+        self._boots: Mapping[int, str] = {}
+
+    def set_members(self, view: View) -> None:
+        """Take the living nodes from `view`."""
+        before, self._boots = self._boots, {n: view.boot_of(n) for n in view.alive}
+        for node, boot in before.items():
+            if self._boots.get(node) != boot:
+                for lose in self.on_loss:
+                    lose(node)
+        self.changes.notify()
+
+    def check_alive(self, node: int) -> None:
+        """Raise NodeLost unless `node` may talk."""
+        if node != self.own.node and node not in self._boots:
+            raise NodeLost(f"node{node} is not up", hint="`cluster` shows which nodes are up")
+
+    def check(self, hello: Hello) -> None:
+        """Raise ProtocolError unless the sender of `hello` may talk."""
+        if hello.cluster != self.own.cluster:
+            raise ProtocolError(
+                f"the peer is of cluster {hello.cluster!r}, and we of {self.own.cluster!r}"
+            )
+        if hello.node not in self._boots:
+            raise ProtocolError(f"node{hello.node} is not in the view")
+        if hello.boot != self._boots[hello.node]:
+            raise ProtocolError(f"this life of node{hello.node} is not in the view")
+
+    def admits(self, hello: Hello) -> bool:
+        """Return whether the sender of `hello` may talk."""
+        try:
+            self.check(hello)
+        except ProtocolError:
+            return False
+        return True

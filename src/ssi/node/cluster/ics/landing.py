@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The connection of a move, separate from ICS: only bytes, which CRIU itself may send.
+
+The receiving ssid listens for this one connection. The sending ssid connects from a reserved port,
+and shows a token that came through ICS. The data is unencrypted, like the blocks and locks of the
+root.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hmac
+import logging
+import secrets
+import socket
+from typing import Annotated
+
+from ssi.common.wire import Record
+from ssi.node.base.accepting import accept
+from ssi.node.cluster.ics.connection import set_options
+from ssi.node.cluster.ics.endpoints import Endpoints
+
+logger = logging.getLogger(__name__)
+
+CONNECT_S = 10.0
+TOKEN = 32
+BACKLOG = 16
+UNDERWAY = 64 * 1024 * 1024
+"""The most bytes in flight. CRIU sends 26 MB, and reads as much again while these bytes travel. The
+bytes are the process's own pages, not copies."""
+
+_SO_SNDBUFFORCE = 32
+"""From asm-generic/socket.h; the socket module lacks this constant."""
+
+
+class Address(Record):
+    """What the other node needs to reach a landing."""
+
+    port: Annotated[int, range(1, 2**16)]
+    token: bytes
+
+
+class Landing:
+    """Waits for one connection of one node."""
+
+    def __init__(self, own: int, other: int, endpoints: Endpoints | None = None) -> None:
+        """Raises OSError."""
+        self._other = other
+        self._endpoints = endpoints or Endpoints()
+        self._token = secrets.token_bytes(TOKEN)
+        self._listener = socket.create_server((self._endpoints.address(own), 0), backlog=BACKLOG)
+        self._listener.setblocking(False)
+
+    def describe(self) -> Address:
+        """Return the port and the token for the other node."""
+        return Address(self._listener.getsockname()[1], self._token)
+
+    async def accept(self) -> socket.socket:
+        """Return the connection; raises TimeoutError, OSError."""
+        async with asyncio.timeout(CONNECT_S):
+            while True:
+                come, (address, port) = await accept(self._listener)
+                known = address == self._endpoints.address(self._other)
+                if known and port in self._endpoints.sources and await self._receive_token(come):
+                    return come
+                logger.warning("refused from %s: no connection of a move", address)
+                come.close()
+
+    async def _receive_token(self, come: socket.socket) -> bool:
+        try:
+            come.setblocking(False)
+            set_options(come)
+            token = b""
+            while len(token) < TOKEN:
+                data = await asyncio.get_running_loop().sock_recv(come, TOKEN - len(token))
+                if not data:
+                    break
+                token += data
+        except OSError:
+            return False
+        except BaseException:
+            come.close()
+            raise
+        return hmac.compare_digest(token, self._token)
+
+    def __enter__(self) -> Landing:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._listener.close()
+
+
+async def connect(
+    own: int, other: int, landing: Address, endpoints: Endpoints | None = None
+) -> socket.socket:
+    """Return a connection to the landing that another node has described.
+
+    Raises OSError, TimeoutError.
+    """
+    endpoints = endpoints or Endpoints()
+    connection = endpoints.bind_own(own)
+    try:
+        connection.setblocking(False)
+        loop = asyncio.get_running_loop()
+        async with asyncio.timeout(CONNECT_S):
+            await loop.sock_connect(connection, (endpoints.address(other), landing.port))
+            set_options(connection)
+            await loop.sock_sendall(connection, landing.token)
+        # CRIU needs a blocking socket.
+        connection.setblocking(True)
+        with contextlib.suppress(PermissionError):  # only root may
+            connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, UNDERWAY)
+    except BaseException:
+        connection.close()
+        raise
+    return connection

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The way to one other node: a connection that is opened when a call needs it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from ssi.common.errors import NodeLost, ProtocolError
+from ssi.node.base.complaints import Complaints
+from ssi.node.cluster.ics.client import Client
+from ssi.node.cluster.ics.connection import Connection
+from ssi.node.cluster.ics.endpoints import Endpoints
+from ssi.node.cluster.ics.known import Known
+from ssi.node.cluster.ics.secure import Security
+
+logger = logging.getLogger(__name__)
+
+REACH_S = 10.0
+"""How long to retry an ssid that does not answer: that ssid may be restarting."""
+
+AGAIN_S = 0.1
+
+
+class Link:
+    """Our connection to one node, while there is one."""
+
+    def __init__(
+        self,
+        node: int,
+        known: Known,
+        endpoints: Endpoints,
+        security: Security,
+        group: asyncio.TaskGroup,
+    ) -> None:
+        self._node = node
+        self._known = known
+        self._endpoints = endpoints
+        self._security = security
+        self._group = group
+        self._complaints = Complaints(logger)
+        self._open: asyncio.Future[Client] | None = None
+        self._maintaining: asyncio.Task[None] | None = None
+
+    async def find(self) -> Client:
+        """Return the connected client for the node; raises NodeLost."""
+        self._known.check_alive(self._node)
+        if self._open is None:
+            self._open = asyncio.get_running_loop().create_future()
+            # The caller that wanted the connection may have given up.
+            self._open.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._maintaining = self._group.create_task(self._maintain(self._open))
+        return await asyncio.shield(self._open)
+
+    def lose(self) -> None:
+        """End all calls to the node, which has died."""
+        if self._maintaining:
+            self._maintaining.cancel()
+
+    async def _maintain(self, found: asyncio.Future[Client]) -> None:
+        """Connect, and receive answers until the connection ends."""
+        loss = NodeLost(f"node{self._node} was lost")
+        try:
+            connection = await self._connect()
+            client = Client(connection)
+            found.set_result(client)
+            try:
+                await connection.run(client.on_message, answers=False)
+                loss = NodeLost(f"node{self._node}: its daemon has ended the connection")
+            except ProtocolError as error:
+                self._complain(error)
+                loss = NodeLost(f"node{self._node}: its daemon does not keep to the protocol")
+            finally:
+                connection.drop()
+                client.end(loss)
+        except NodeLost as error:
+            loss = error
+        finally:
+            if self._open is found:
+                self._open = None
+            if not found.done():
+                found.set_exception(loss)
+
+    def _complain(self, error: object) -> None:
+        self._complaints.add(f"node{self._node}", error)
+
+    async def _connect(self) -> Connection:
+        said: object = "no answer"
+        try:
+            async with asyncio.timeout(REACH_S):
+                while True:
+                    try:
+                        return await self._try()
+                    except (OSError, ProtocolError) as error:
+                        said = error
+                    await asyncio.sleep(AGAIN_S)
+        except TimeoutError as error:
+            self._complain(said)
+            raise NodeLost(f"node{self._node} does not answer: {said}") from error
+
+    async def _try(self) -> Connection:
+        own = self._endpoints.bind_own(self._known.own.node)
+        address = (self._endpoints.address(self._node), self._endpoints.port)
+        connection = await Connection.open(own, address, self._security.open)
+        try:
+            connection.greet(self._known.own)
+            hello = await connection.receive_hello()
+            if hello.node != self._node:
+                raise ProtocolError(f"node{hello.node} answers for node{self._node}")
+            self._known.check(hello)
+        except BaseException:
+            connection.drop()
+            raise
+        return connection

@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The calls that another node makes over one connection: a task with a handler for each."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeVar
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.wire import Message
+from ssi.node.cluster.ics.client import MAX_CALLS, MAX_ID
+from ssi.node.cluster.ics.parts import WINDOW, Outlet, Receiver, Sender, render
+
+logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+class Call:
+    """A call as its handler sees it."""
+
+    def __init__(
+        self, node: int, name: str, payload: Message, sender: Sender, receiver: Receiver
+    ) -> None:
+        self.node = node
+        """The calling node."""
+        self.name = name
+        self.payload = payload
+        self._sender = sender
+        self._receiver = receiver
+
+    async def receive(self, kind: type[T]) -> T | None:
+        """Return the next part from the caller, None behind the last."""
+        return await self._receiver.receive(kind)
+
+    async def send(self, payload: object) -> None:
+        """Send the caller a part; waits while the caller does not consume earlier parts."""
+        await self._sender.send(payload)
+
+
+Handler = Callable[[Call], Awaitable[object]]
+
+
+MAX_REASON = 4096
+"""Characters of an error on the wire."""
+
+
+def _render_error(number: int, error: SsiError) -> bytes:
+    fields = {
+        key: text[:MAX_REASON] if isinstance(text, str) else text
+        for key, text in wire.error_message(error).items()
+    }
+    return render("answer", id=number, **fields)
+
+
+class _Running:
+    """One call while its handler runs."""
+
+    def __init__(self, number: int, outlet: Outlet) -> None:
+        self.sender = Sender(number, outlet)
+        self.receiver = Receiver(number, outlet)
+        self.task: asyncio.Task[bytes] | None = None
+        self._cancelled = False
+
+    def on_message(self, kind: str, message: Message, size: int) -> None:
+        match kind:
+            case "part":
+                self.receiver.put(wire.get_object(message, "payload"), size)
+            case "finish":
+                self.receiver.end()
+            case "credit":
+                self.sender.add(wire.get_int(message, "bytes", 1, WINDOW))
+            case _:
+                self.cancel()
+
+    def cancel(self) -> None:
+        """Cancel the handler only once: the handler may have to wait during its cleanup."""
+        if self.task and not self._cancelled:
+            self._cancelled = True
+            self.task.cancel()
+
+
+class Server:
+    """All calls of one node over one connection."""
+
+    def __init__(
+        self, node: int, outlet: Outlet, handlers: Mapping[str, Handler], group: asyncio.TaskGroup
+    ) -> None:
+        """Handlers run in `group`: the task that closes the connection cancels them."""
+        self._node = node
+        self._outlet = outlet
+        self._handlers = handlers
+        self._group = group
+        self._last = 0
+        self._running: dict[int, _Running] = {}
+
+    def on_message(self, message: Message, size: int) -> None:
+        """Take a message from the node, or raise ProtocolError."""
+        kind = wire.get_word(message, "is", ("call", "part", "finish", "credit", "cancel"))
+        number = wire.get_int(message, "id", 1, MAX_ID)
+        if kind == "call":
+            self._begin(number, message)
+        elif number in self._running:
+            self._running[number].on_message(kind, message, size)
+        elif number > self._last:
+            raise ProtocolError(f"{kind} for call {number}, which has not begun")
+        # Otherwise the call's handler ended while this message was under way.
+
+    def _begin(self, number: int, message: Message) -> None:
+        name, payload = wire.get_text(message, "name"), wire.get_object(message, "payload")
+        alone = wire.get_flag(message, "alone")
+        if number <= self._last:
+            raise ProtocolError(f"call {number} behind call {self._last}")
+        if len(self._running) >= MAX_CALLS:
+            raise ProtocolError(f"more than {MAX_CALLS} calls at once")
+        self._last = number
+        self._running[number] = running = _Running(number, self._outlet)
+        if alone:
+            running.receiver.end()
+        call = Call(self._node, name, payload, running.sender, running.receiver)
+        running.task = self._group.create_task(self._run(number, call))
+        # Not at the end of the coroutine: a task that is cancelled at once never runs.
+        running.task.add_done_callback(lambda task: self._end(number, task))
+
+    async def _run(self, number: int, call: Call) -> bytes:
+        """Run the handler; return the line with its answer."""
+        try:
+            return render("answer", id=number, payload=await self._handle(call))
+        except SsiError as error:
+            return _render_error(number, error)
+        except Exception:
+            logger.exception("%s, asked by node%d", call.name, self._node)
+            return _render_error(number, SsiError("an error in the node daemon; see its log"))
+
+    async def _handle(self, call: Call) -> object:
+        if call.name not in self._handlers:
+            raise SsiError(f"the node daemon knows no {call.name!r:.60}")
+        return await self._handlers[call.name](call)
+
+    def _end(self, number: int, task: asyncio.Task[bytes]) -> None:
+        self._running.pop(number).sender.end()
+        if task.cancelled():
+            self._outlet.post(_render_error(number, SsiError("the call was cancelled")))
+        else:
+            self._outlet.post(task.result())
+
+    def end(self) -> None:
+        """Cancel the running handlers: the connection is gone, so no caller waits."""
+        for running in self._running.values():
+            running.cancel()

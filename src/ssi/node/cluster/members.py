@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Follows corosync: ssid reports the ring to the host, and the host's vote counts to corosync."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable
+from typing import TypeVar
+
+from ssi.common.errors import TimedOut
+from ssi.common.hostmessages import ExpectedVotes, Heard, RingChanged
+from ssi.node.base.hostline import HostLine
+from ssi.node.cluster import silence
+from ssi.node.cluster.quorum import CorosyncError, Quorum, Ring, Votes
+
+logger = logging.getLogger(__name__)
+
+RETRY_S = 0.01
+_T = TypeVar("_T")
+
+
+async def retry(call: Callable[[], _T]) -> _T:
+    """Return the result of `call` once a freshly started corosync accepts the call."""
+    # corosync's socket appears some time after the start, and no event announces the socket.
+    while True:
+        try:
+            return call()
+        except CorosyncError:
+            await asyncio.sleep(RETRY_S)
+
+
+class Members:
+    """corosync's membership as this node sees it."""
+
+    def __init__(self, node: int, host: HostLine, corosync_fd: int) -> None:
+        self._node = node
+        self._corosync_fd = corosync_fd
+        self._host = host
+        self._votes: Votes | None = None
+        self._expected: int | None = None
+        self._claims = False
+        self.view: Ring | None = None
+        self.votes = False
+        """This node has a vote: it has mounted the root, or is the first to."""
+        self.founds = False
+        """This node is the first of a cluster, and no earlier state exists."""
+        self.on_gone: Callable[[], None] = lambda: None
+        self.on_facts: Callable[[], None] = lambda: None
+        """Called when the ring, `votes` or `founds` has changed."""
+        host.on(ExpectedVotes, self._on_expected)
+
+    async def connect(self, *, timeout_s: float) -> None:
+        """Connect to corosync, which has been started, and follow its views."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                quorum = await retry(lambda: Quorum(self._see))
+                self._votes = await retry(Votes)
+                counters = await retry(silence.Counters)
+                await retry(quorum.track)
+        except TimeoutError as error:
+            raise TimedOut(
+                f"node{self._node}: corosync did not start", hint="see its corosync.log"
+            ) from error
+        self._watch_silence(counters)
+        asyncio.get_running_loop().add_reader(quorum.fileno(), self._dispatch, quorum)
+        # The datagram connection does not show corosync's end.
+        asyncio.get_running_loop().add_reader(self._corosync_fd, self._lose)
+
+    def _watch_silence(self, counters: silence.Counters) -> None:
+        loop = asyncio.get_running_loop()
+
+        def report(heard: set[int]) -> None:
+            loop.call_soon_threadsafe(lambda: self._host.send(Heard(sorted(heard))))
+
+        threading.Thread(target=silence.watch, args=(counters, report), daemon=True).start()
+
+    def _lose(self) -> None:
+        asyncio.get_running_loop().remove_reader(self._corosync_fd)
+        self.on_gone()
+
+    def _dispatch(self, quorum: Quorum) -> None:
+        try:
+            quorum.dispatch()
+        except CorosyncError:
+            asyncio.get_running_loop().remove_reader(quorum.fileno())
+            self.on_gone()
+
+    def _see(self, view: Ring) -> None:
+        self.view = view
+        self._host.send(RingChanged(view.ring, view.quorate, view.members))
+        self._apply()
+        self.on_facts()
+
+    def _on_expected(self, expected: ExpectedVotes) -> None:
+        self._expected = expected.votes
+        self._apply()
+
+    def _apply(self) -> None:
+        """Send corosync the pending vote changes; retry refused changes at the next ring.
+
+        corosync refuses a change that would leave the visible votes without a quorum. While a dead
+        node is still in the ring, corosync cannot expect fewer votes, and corosync cannot take this
+        node's vote before it expects fewer.
+        """
+        self._apply_expected()
+        if self._claims and self._try_change(lambda votes: votes.set_votes(self._node, 1)):
+            self._claims = False
+            self._apply_expected()
+
+    def _apply_expected(self) -> None:
+        expected = self._expected
+        if expected is not None and self._try_change(lambda votes: votes.set_expected(expected)):
+            self._expected = None
+
+    def _try_change(self, call: Callable[[Votes], None]) -> bool:
+        if self._votes is None:
+            return False
+        try:
+            call(self._votes)
+        except CorosyncError as error:
+            logger.info("%s", error)
+            return False
+        return True
+
+    def claim_vote(self, *, first: bool = False) -> None:
+        """Take a vote for this node: it has mounted the root, or is the first to."""
+        self.votes = self._claims = True
+        self._apply()
+        self.founds = self.founds or first
+        self.on_facts()

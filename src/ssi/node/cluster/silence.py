@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""While corosync waits for a silent node, ssid reports to the host which nodes it still hears.
+
+A corosync that misses the token multicasts a join about ten times a second, and so does each
+corosync that hears a join. No library reports that state, so a thread watches corosync's counter of
+joins, and then listens to the joins. The host, or a machine's warden, decides.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import select
+import socket
+import time
+from collections.abc import Callable
+
+from ssi.common import totem
+from ssi.common.addresses import MULTICAST
+from ssi.common.silence import LISTEN_S
+from ssi.node.cluster.quorum import Connection, CorosyncError
+
+POLL_S = 1.0
+CMAP_MAP_STATS = 1
+SO_RCVBUFFORCE = 33
+BUFFER_BYTES = 2 << 20
+"""Each join is charged with a whole frame's buffer, so the default holds only a few joins."""
+
+Report = Callable[[set[int]], object]
+
+
+class Counters(Connection):
+    """corosync's statistics."""
+
+    def __init__(self) -> None:
+        super().__init__("cmap", 4, CMAP_MAP_STATS, opener="initialize_map")
+
+    def count_joins(self) -> int:
+        """Return how many joins this node has sent; raise CorosyncError when corosync is gone."""
+        count = ctypes.c_uint64()
+        while not self.is_taken("get_uint64", b"stats.srp.memb_join_tx", ctypes.byref(count)):
+            time.sleep(LISTEN_S)
+        return count.value
+
+
+def _listen(joins: socket.socket) -> set[int]:
+    """Return the senders of the joins that come within LISTEN_S."""
+    heard = set()
+    end = time.monotonic() + LISTEN_S
+    while (left_s := end - time.monotonic()) > 0 and select.select([joins], [], [], left_s)[0]:
+        heard.add(totem.find_joiner(joins.recv(64)))
+    return {node for node in heard if node}
+
+
+def _follow(counters: Counters, report: Report) -> None:
+    """Report the nodes that are heard, for as long as this node sends joins."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as joins:
+        joins.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        joins.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
+        joins.bind((MULTICAST, totem.PORT))
+        while True:
+            sent = counters.count_joins()
+            heard = _listen(joins)
+            if counters.count_joins() == sent:
+                return
+            report(heard)
+
+
+def watch(counters: Counters, report: Report) -> None:
+    """Call `report` twice a second while corosync looks for a ring; return when corosync ends."""
+    with contextlib.suppress(CorosyncError):
+        while True:
+            sent = counters.count_joins()
+            time.sleep(POLL_S)
+            if counters.count_joins() != sent:
+                _follow(counters, report)

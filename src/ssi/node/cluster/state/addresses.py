@@ -1,0 +1,54 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The cluster addresses that /etc/cvip.conf lists, besides the addresses given at the start."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+from ssi.common.addresses import is_cluster_address
+from ssi.common.errors import ProtocolError
+from ssi.common.nodes import NodeNumber
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.view import View
+
+MAX_LISTED = 20
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Listed:
+    """An address in the file."""
+
+    address: str
+    nodes: tuple[NodeNumber, ...] = ()
+    """The nodes that serve the address; empty for all nodes."""
+
+    def __post_init__(self) -> None:
+        """Raise ProtocolError if a cluster cannot have the address."""
+        if not is_cluster_address(self.address):
+            raise ProtocolError(f"{self.address!r:.40} is no address of a cluster")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Addresses:
+    """The contents of the file."""
+
+    listed: tuple[Listed, ...] = ()
+    faults: tuple[str, ...] = ()
+    """The errors in the file, in words for users."""
+
+    def find_all(self, initial: Iterable[str]) -> dict[str, tuple[int, ...]]:
+        """Return the cluster addresses, and the nodes that serve each; empty for all nodes.
+
+        `initial` are the addresses that the cluster was started with.
+        """
+        return {**dict.fromkeys(initial, ()), **{one.address: one.nodes for one in self.listed}}
+
+
+class SetAddresses(Operation[Addresses], kind="list"):
+    """The init node has read the file."""
+
+    addresses: Addresses
+
+    def apply(self, _: Addresses, __: View) -> Addresses:
+        return self.addresses

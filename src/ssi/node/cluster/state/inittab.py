@@ -1,0 +1,188 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""/etc/inittab.ssi: the entries that the cluster's one init runs.
+
+The lines are inittab's, ``id:runlevels:action:process``. An action may say where, after an ``@``:
+``init`` (the init node, the default), ``all`` (every node), or node numbers such as ``1-3,7``. The
+process of the action ``service`` is names of the distribution's services.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Collection, Iterable, Iterator
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError, UsageError
+from ssi.common.nodes import parse_nodes
+from ssi.common.textfile import split_lines
+from ssi.common.wire import Message
+
+LEVELS = "0123456S"
+DEFAULT_LEVEL = "3"
+
+BEFORE = ("sysinit", "boot", "bootwait")
+"""These actions run once in the cluster's life, or once a boot for entries that run on nodes."""
+WAITED = ("sysinit", "bootwait", "wait")
+"""Later entries in the file wait for these actions."""
+IN_LEVEL = ("wait", "once", "respawn")
+AT_TIMES = ("ctrlaltdel", "shutdown")
+ACTIONS = (*BEFORE, *IN_LEVEL, *AT_TIMES, "service", "initdefault", "off")
+
+MAX_ENTRIES = 500
+
+CONSOLE = "con:S12345:respawn@all:/sbin/agetty --noclear -L ${CONSOLE#/dev/} 115200 xterm-256color"
+"""The entry for a root without inittab.ssi: a login on each console."""
+
+SHIPPED = ("ssh", "dbus")
+"""The services that the file of a new root names, whether they are installed or not."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Entry:
+    """One line."""
+
+    id: str
+    levels: str
+    action: str
+    where: str
+    command: str
+
+    @classmethod
+    def load(cls, message: Message) -> Entry:
+        """Read an entry from a message, or raise ProtocolError."""
+        entry = wire.load(cls, message)
+        try:
+            _check_id(entry.id)
+            _check_where(entry.where)
+        except UsageError as error:
+            raise ProtocolError(str(error)) from error
+        return entry
+
+    def is_in(self, level: str) -> bool:
+        """Return whether the entry belongs to `level`; one without runlevels belongs to all."""
+        return not self.levels or level in self.levels
+
+    def is_for(self, node: int, init_node: int | None) -> bool:
+        """Return whether `node` runs the entry."""
+        if self.where == "init":
+            return node == init_node
+        return self.where == "all" or node in parse_nodes(self.where)
+
+    @property
+    def is_of_cluster(self) -> bool:
+        """Whether the entry runs once in the cluster rather than once a node."""
+        return self.where == "init"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Inittab:
+    """The whole file. `faults` are the invalid and the doubtful lines, with the reason."""
+
+    entries: tuple[Entry, ...]
+    faults: tuple[str, ...] = ()
+
+    @property
+    def default_level(self) -> str:
+        """The runlevel to start in."""
+        levels = [entry.levels for entry in self.entries if entry.action == "initdefault"]
+        return levels[0] if levels else DEFAULT_LEVEL
+
+
+def _check_id(name: str) -> None:
+    if not re.fullmatch(r"[A-Za-z0-9~_.-]{1,16}", name):
+        raise UsageError(f"{name!r} is no id")
+
+
+def _check_where(where: str) -> None:
+    if where not in {"init", "all"}:
+        parse_nodes(where)
+
+
+def list_services(command: str) -> list[str]:
+    """Return the names that a line with the action ``service`` has; a comment may follow."""
+    return command.partition("#")[0].split()
+
+
+def is_service(name: str) -> bool:
+    """Return whether one of the distribution's services may be called `name`."""
+    return re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.@+-]{0,39}", name) is not None
+
+
+def _check_command(action: str, command: str) -> None:
+    if not command.strip():
+        raise UsageError("the line names no process")
+    for name in list_services(command) if action == "service" else ():
+        if name != "*" and not is_service(name):
+            raise UsageError(f"{name!r} is no name of a service")
+
+
+def _parse_line(line: str) -> Entry:
+    if "\0" in line:
+        raise UsageError("the line is no text: save the file as UTF-8")
+    parts = line.split(":", 3)
+    if len(parts) != 4:
+        raise UsageError("the line does not have the form id:runlevels:action:process")
+    name, levels, what, command = parts
+    action, _, where = what.partition("@")
+    where = where or "init"
+    _check_id(name)
+    if set(levels.upper()) - set(LEVELS):
+        raise UsageError(f"{levels!r} are no runlevels")
+    if action not in ACTIONS:
+        raise UsageError(f"{action!r} is no action")
+    _check_where(where)
+    if action == "initdefault":
+        if len(levels) != 1 or levels in "06":
+            raise UsageError(f"{levels!r} is no runlevel to start in")
+    elif action != "off":
+        _check_command(action, command)
+    # sysvinit's mark for "no entry in utmp".
+    return Entry(name, levels.upper(), action, where, command.strip().removeprefix("+"))
+
+
+def _describe_unknown(name: str, known: Collection[str]) -> str:
+    meant = name.lower().removesuffix(".service")
+    like = sorted(one for one in known if sorted(one.lower()) == sorted(meant))
+    return f"no service {name!r} is installed" + (f": {like[0]!r} is" if like else "")
+
+
+def _find_doubts(
+    line: str, entry: Entry, before: Iterable[Entry], known: Collection[str] | None
+) -> Iterator[str]:
+    """Yield the parts of a valid line that have no effect."""
+    if line.split(":")[2].endswith("@"):
+        yield "no nodes follow the @: the entry runs on the init node"
+    same = [other for other in before if other.action == entry.action]
+    if entry.action == "initdefault" and same:
+        yield f"the entry {same[0].id!r} sets the default runlevel already"
+    for name in list_services(entry.command) if entry.action == "service" else ():
+        if first := next((one for one in same if name in list_services(one.command)), None):
+            yield f"the entry {first.id!r} names {name!r} already, and only the first entry counts"
+        elif known is not None and name not in {"*", *SHIPPED, *known}:
+            yield _describe_unknown(name, known)
+
+
+def parse_inittab(text: str, known: Collection[str] | None = None) -> Inittab:
+    """Return the entries in `text`; `known` has the names of the installed services.
+
+    An invalid line is left out. A doubtful line stays: its service may be installed later.
+    """
+    entries: dict[str, Entry] = {}
+    faults = []
+    for number, line in enumerate(split_lines(text), 1):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        try:
+            entry = _parse_line(line.strip())
+            if entry.id in entries:
+                raise UsageError(f"the id {entry.id!r} is there twice")
+            if len(entries) >= MAX_ENTRIES:
+                raise UsageError(f"there are more than {MAX_ENTRIES} entries")
+        except UsageError as error:
+            faults.append(f"line {number}: {error}")
+        else:
+            doubts = _find_doubts(line, entry, entries.values(), known)
+            faults += [f"line {number}: {doubt}" for doubt in doubts]
+            entries[entry.id] = entry
+    return Inittab(tuple(entries.values()), tuple(faults))

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""On which ports of the cluster's addresses programs listen, and on which nodes."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from collections.abc import Mapping
+from typing import Annotated
+
+from ssi.common.addresses import is_ipv6
+from ssi.common.errors import ProtocolError
+from ssi.common.nodes import NodeNumber
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.view import View
+
+MAX_PORTS = 100
+"""Ports of one node: the ports of all nodes must fit one message of corosync."""
+
+
+ALL, ALL_IPV4, ALL_IPV6 = "", "0.0.0.0", "::"
+"""Wildcards for all cluster addresses, or all addresses of one family."""
+
+
+class Protocol(enum.StrEnum):
+    """The protocols that the director balances."""
+
+    TCP = "tcp"
+    UDP = "udp"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, order=True)
+class Port:
+    """A port of an address of the cluster."""
+
+    protocol: Protocol
+    number: Annotated[int, range(1, 2**16)]
+
+
+Ports = Mapping[str, tuple[Port, ...]]
+"""Ports by address or wildcard."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Listening:
+    """The ports of one node; `boot` is the node's boot ID."""
+
+    node: NodeNumber
+    boot: str
+    ports: Ports
+
+    def __post_init__(self) -> None:
+        """Raise ProtocolError if there are too many ports."""
+        if (count := sum(map(len, self.ports.values()))) > MAX_PORTS:
+            raise ProtocolError(f"node{self.node} listens on {count} ports")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Listeners:
+    """The ports of all nodes."""
+
+    nodes: tuple[Listening, ...] = ()
+
+    def ports_of(self, node: int, boot: str) -> Ports:
+        """Return the ports of a node in the given boot."""
+        found = [one.ports for one in self.nodes if (one.node, one.boot) == (node, boot)]
+        return found[0] if found else {}
+
+    def list_living(self, view: View) -> list[Listening]:
+        """Return the ports of the living nodes."""
+        return [one for one in self.nodes if view.is_alive(one.node, one.boot)]
+
+    def find_nodes(self, view: View, address: str) -> dict[Port, set[int]]:
+        """Return the nodes that listen at an address, by ports."""
+        found: dict[Port, set[int]] = {}
+        for one in self.list_living(view):
+            for place in ALL, ALL_IPV6 if is_ipv6(address) else ALL_IPV4, address:
+                for port in one.ports.get(place, ()):
+                    found.setdefault(port, set()).add(one.node)
+        return found
+
+
+class Listen(Operation[Listeners], kind="listen"):
+    """Replace the ports of a node."""
+
+    node: NodeNumber
+    boot: str
+    ports: Ports
+
+    def apply(self, now: Listeners, view: View) -> Listeners:
+        own = [Listening(self.node, self.boot, self.ports)] if self.ports else []
+        return Listeners((*(one for one in now.list_living(view) if one.node != self.node), *own))

@@ -1,0 +1,91 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The mirrored root: which halves are whole, and which storage node leads."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+
+from ssi.common.half import STORAGE_NODES, Half
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.view import View
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Mirror:
+    """The fields name nodes by their boot IDs, so a confirmed death needs no operation here."""
+
+    offered: Mapping[str, Half] = dataclasses.field(default_factory=dict)
+    """The halves as their nodes found them at boot."""
+    whole: tuple[str, ...] = ()
+    """The nodes whose halves have all acknowledged writes; the first living node leads."""
+    users: frozenset[str] = frozenset()
+    """The nodes that have mounted the root."""
+
+    def list_whole(self, view: View) -> list[int]:
+        """Return the living nodes with a whole half, the leader first."""
+        living = find_living(view)
+        return [living[boot] for boot in self.whole if boot in living]
+
+    def find_leader(self, view: View) -> int | None:
+        """Return the node that runs the mirror."""
+        return next(iter(self.list_whole(view)), None)
+
+    def is_lost(self, view: View) -> bool:
+        """Return whether the last whole half has gone."""
+        return bool(self.whole) and not self.list_whole(view)
+
+
+class Offer(Operation[Mirror], kind="offer"):
+    """A storage node has found its half."""
+
+    boot: str
+    half: Half
+
+    def apply(self, now: Mirror, view: View) -> Mirror:
+        living = find_living(view)
+        if self.boot not in living:
+            return now
+        offered = {one: half for one, half in now.offered.items() if one in living}
+        offered.setdefault(self.boot, self.half)
+        first = _choose_first({one: offered[one] for one in living if one in offered})
+        return dataclasses.replace(now, offered=offered, whole=now.whole or first)
+
+
+class SetWhole(Operation[Mirror], kind="whole"):
+    """The leader names the other whole halves."""
+
+    boot: str
+    others: Sequence[str]
+
+    def apply(self, now: Mirror, view: View) -> Mirror:
+        if find_living(view).get(self.boot) not in now.list_whole(view)[:1]:
+            return now
+        return dataclasses.replace(now, whole=(self.boot, *self.others))
+
+
+class Mount(Operation[Mirror], kind="mount"):
+    """A node mounts the root, or has unmounted it."""
+
+    boot: str
+    mounted: bool
+
+    def apply(self, now: Mirror, view: View) -> Mirror:
+        living = find_living(view)
+        if self.boot not in living:
+            return now
+        users = now.users | {self.boot} if self.mounted else now.users - {self.boot}
+        return dataclasses.replace(now, users=users.intersection(living))
+
+
+def find_living(view: View) -> dict[str, int]:
+    """Return the living nodes by their boot IDs, the lowest node first."""
+    return {view.boot_of(node): node for node in sorted(view.alive)}
+
+
+def _choose_first(offered: Mapping[str, Half]) -> tuple[str, ...]:
+    """Return the first leader of a life, once no absent half can be newer."""
+    best = max(offered, key=offered.__getitem__)
+    is_new = all(half.blank for half in offered.values())
+    is_best = len(offered) == len(STORAGE_NODES) and (offered[best].in_sync or is_new)
+    return (best,) if is_best or offered[best].alone else ()

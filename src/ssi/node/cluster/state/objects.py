@@ -1,0 +1,178 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Objects that several nodes use: the home of each object, the same on every member.
+
+When a node has died, an heir recreates the node's objects (porter/takeover.py); until then no node
+can claim their names. A dead node's FIFOs are free at once, for the nodes that use them.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import re
+import zlib
+from collections.abc import Mapping, Sequence
+
+from ssi.common.errors import ProtocolError
+from ssi.common.nodes import NodeNumber
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.view import View
+
+
+class Table(enum.StrEnum):
+    """The tables: each table has the homes of one kind of object, by name."""
+
+    FIFO = "fifo"
+    """Open FIFOs, by their files (rootfiles.py)."""
+    GATHERING = "gathering"
+    """FIFOs whose home has taken over from a dead home, and has not got all ends yet."""
+    QUEUE = "queue"
+    """POSIX message queues, by their names as in an URL."""
+    KEY = "key"
+    """Objects of System V IPC that have a key."""
+    MOVED = "moved"
+    """Objects of System V IPC whose first home is dead: other objects' identifiers name the
+    home."""
+    RANGE = "range"
+    """Ranges of System V IPC identifiers: the node and boot that gives them, until an heir takes
+    over."""
+    TAKER = "taker"
+    """The node that is recreating a dead home's objects, by the dead home's boot ID."""
+    HEIR = "heir"
+    """The node that has taken a dead home's objects: the oldest entry first."""
+
+
+_FILE = r"[0-9a-f]{1,2}(-[0-9a-f]{8}){1,8}"
+_NAMES = {
+    Table.FIFO: _FILE, Table.GATHERING: _FILE,
+    Table.QUEUE: r"(?=.{1,765}$)([A-Za-z0-9_.~-]|%[0-9A-F]{2})+",
+    Table.KEY: r"[012]-[0-9a-f]{8}", Table.MOVED: r"[012]-[0-9]{1,10}",
+    Table.RANGE: r"[1-9][0-9]{0,2}|10[01][0-9]|102[0-3]",
+    Table.TAKER: r".+", Table.HEIR: r".+",
+}  # fmt: skip
+
+MOST = dict.fromkeys(Table, 2000) | {Table.QUEUE: 1000, Table.HEIR: 64}
+"""Entries at a time: all entries with their homes fit one message of corosync."""
+
+FREE_AT_ONCE = {Table.FIFO, Table.GATHERING, Table.TAKER}
+"""In these tables a dead node's entry goes to the next node that claims the entry."""
+INHERITED = (Table.QUEUE, Table.KEY, Table.MOVED)
+
+
+def check_name(table: Table, name: str) -> str:
+    """Return `name` if it may be in a table, else raise ProtocolError."""
+    if not re.fullmatch(_NAMES[table], name):
+        raise ProtocolError(f"{name!r:.80} is no name of a {table}")
+    return name
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Home:
+    """A node, in one of its boots."""
+
+    node: NodeNumber
+    boot: str
+
+    @property
+    def owner(self) -> int:
+        """The number by which porters know this home."""
+        return zlib.crc32(self.boot.encode()) & 0xFFFFFF00 | self.node
+
+    def is_alive(self, view: View) -> bool:
+        """Return whether this boot of the node has not ended."""
+        return view.is_alive(self.node, self.boot)
+
+
+Homes = Mapping[str, Home]
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Objects:
+    """The homes of all objects."""
+
+    homes: Mapping[Table, Homes] = dataclasses.field(
+        default_factory=lambda: {table: {} for table in Table}
+    )
+
+    def list_dead(self, view: View) -> list[Home]:
+        """Return the dead homes whose objects no heir has taken yet."""
+        return [home for home in self.homes[Table.RANGE].values() if not home.is_alive(view)]
+
+    def is_moving(self, table: Table, name: str, view: View) -> bool:
+        """Return whether an object's home is dead, and an heir may recreate the object."""
+        return table not in FREE_AT_ONCE and self.homes[table].get(name) in self.list_dead(view)
+
+    def follow(self, home: Home, view: View) -> Home | None:
+        """Return the present home of the objects of `home`, or None.
+
+        The present home may be dead and still without an heir.
+        """
+        while not home.is_alive(view) and home not in self.homes[Table.RANGE].values():
+            if home.boot not in self.homes[Table.HEIR]:
+                return None
+            home = self.homes[Table.HEIR][home.boot]
+        return home
+
+
+class Claim(Operation[Objects], kind="claim"):
+    """Make `home` the home of a name, if the name is free."""
+
+    table: Table
+    name: str
+    home: Home
+
+    def apply(self, now: Objects, view: View) -> Objects:
+        table, name = self.table, check_name(self.table, self.name)
+        known = now.homes[table]
+        has = known.get(name)
+        if has is None:
+            is_free = len(known) < MOST[table]
+        else:
+            is_free = not has.is_alive(view) and not now.is_moving(table, name, view)
+        if not is_free or not self.home.is_alive(view):
+            return now
+        homes = {**now.homes, table: {**known, name: self.home}}
+        if has and table is Table.FIFO:
+            homes[Table.GATHERING] = {**homes[Table.GATHERING], name: self.home}
+        return Objects(homes)
+
+
+class Release(Operation[Objects], kind="release"):
+    """Free a name, if `home` is its home."""
+
+    table: Table
+    name: str
+    home: Home
+
+    def apply(self, now: Objects, _: View) -> Objects:
+        if now.homes[self.table].get(check_name(self.table, self.name)) != self.home:
+            return now
+        homes = {name: at for name, at in now.homes[self.table].items() if name != self.name}
+        return Objects({**now.homes, self.table: homes})
+
+
+class Take(Operation[Objects], kind="take"):
+    """Record that `heir` has recreated as many of the dead homes' objects as possible."""
+
+    heir: Home
+    dead: Sequence[Home]
+    made: Mapping[Table, Sequence[str]]
+
+    def apply(self, now: Objects, view: View) -> Objects:
+        takers, over = now.homes[Table.TAKER], now.list_dead(view)
+        dead = [one for one in self.dead if one in over and takers.get(one.boot) == self.heir]
+        if not dead:
+            return now
+
+        def list_left(table: Table) -> Homes:
+            return {name: at for name, at in now.homes[table].items() if at not in dead}
+
+        homes = {**now.homes, Table.RANGE: list_left(Table.RANGE)}
+        for table in INHERITED:
+            names = [check_name(table, name) for name in self.made.get(table, ())]
+            homes[table] = {**dict.fromkeys(names[: MOST[table]], self.heir), **list_left(table)}
+        left = [one.boot for one in over if one not in dead]
+        homes[Table.TAKER] = {boot: at for boot, at in takers.items() if boot in left}
+        heirs = {**now.homes[Table.HEIR], **{one.boot: self.heir for one in dead}}
+        homes[Table.HEIR] = dict([*heirs.items()][-MOST[Table.HEIR] :])
+        return Objects(homes)

@@ -1,0 +1,298 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""State that every member has: operations in one order, and a full copy for a joining member.
+
+A replica is pure: it receives the group's deliveries and returns the messages to send. All members
+get the same messages and changes in the same order.
+
+A member that does not know the state asks (`ask`), and queues the operations that arrive. The
+lowest member that knows the state answers (`state`). The asker applies the queued operations that
+the answer does not contain. A member that has lost other members and found them again cannot be
+sure of its state: that member forgets the state and asks as well.
+
+If all daemons have died at once, no member knows the state, but each member still has its saved
+copy. Each ignorant member tells an asking voter how far that copy had come (`ignorant`). When all
+members have answered, and the ring has no other node, the voter that had come furthest begins from
+its copy (`begin`). The first voter of a cluster begins with an empty state.
+
+A member reports how far it has come (`seen`) once that state is saved. An operation that all living
+nodes have seen can no longer be lost while one of these nodes lives.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Callable, Mapping
+from typing import Annotated, Generic, TypeVar
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Message, Natural
+from ssi.node.cluster.state.operation import Positive
+
+S = TypeVar("S")
+
+
+class GroupMessage(wire.Record):
+    """The base of the messages between replicas."""
+
+    def dump(self) -> Message:
+        """Return the message with its kind."""
+        return {"is": self.KIND, **vars(self)}
+
+
+class Do(GroupMessage, kind="do"):
+    """An operation; `number` counts the operations of one run of the sender."""
+
+    run: Natural
+    number: Positive
+    operation: Message
+
+
+class Seen(GroupMessage, kind="seen"):
+    """The sender has applied and saved this many operations."""
+
+    index: Natural
+
+
+class Ask(GroupMessage, kind="ask"):
+    """The sender does not know the state; `urgent` if no member has answered in time."""
+
+    serial: Positive
+    voter: bool
+    urgent: bool
+
+
+class Answer(GroupMessage, kind="state"):
+    """Each member's progress, and a snapshot that only the member `to` loads."""
+
+    to: NodeNumber
+    serial: Positive
+    seen: Mapping[NodeNumber, Natural]
+    known: Message
+
+
+class Ignorant(GroupMessage, kind="ignorant"):
+    """The sender does not know the state either; `index` is that of its saved copy, or -1."""
+
+    to: NodeNumber
+    serial: Positive
+    voter: bool
+    index: Annotated[int, range(-1, 2**53 + 1)]
+
+
+class Begin(GroupMessage, kind="begin"):
+    """The sender begins from its saved copy."""
+
+    serial: Positive
+
+
+_KINDS = {kind.KIND: kind for kind in GroupMessage.__subclasses__()}
+
+
+def parse_message(data: bytes) -> GroupMessage:
+    """Return the message in `data`, or raise ProtocolError."""
+    message = wire.decode(data)
+    return wire.load(_KINDS[wire.get_word(message, "is", _KINDS)], message)
+
+
+@dataclasses.dataclass(frozen=True)
+class Machine(Generic[S]):
+    """A state machine: the state's type in a message, the first state, and the operations.
+
+    `apply(state, operation)` must depend on nothing else, and raises ProtocolError for an invalid
+    operation.
+    """
+
+    kind: type[S]
+    begin: S
+    apply: Callable[[S, Message], S]
+
+
+@dataclasses.dataclass(frozen=True)
+class Snapshot(Generic[S]):
+    """A state, its count of operations, and run and number of each sender's last operation.
+
+    A later run of a sender has a higher number than an earlier one.
+    """
+
+    state: S
+    index: int
+    marks: Mapping[int, tuple[int, int]]
+
+    @classmethod
+    def load(cls, machine: Machine[S], message: Message) -> Snapshot[S]:
+        """Read a snapshot from a message, or raise ProtocolError."""
+        return cls(
+            wire.get(message, "state", machine.kind), wire.get(message, "index", Natural),
+            wire.get(message, "marks", Mapping[NodeNumber, tuple[Natural, ...]]),
+        )  # fmt: skip
+
+    def apply(self, machine: Machine[S], sender: int, message: Do) -> Snapshot[S]:
+        """Return the snapshot after an operation; a repeated operation changes nothing."""
+        mark = message.run, message.number
+        if mark <= self.marks.get(sender, (-1, 0)):
+            return self
+        state = machine.apply(self.state, message.operation)
+        return Snapshot(state, self.index + 1, {**self.marks, sender: mark})
+
+
+class Replica(Generic[S]):
+    """One member's copy of a state."""
+
+    def __init__(self, me: int, machine: Machine[S], saved: Snapshot[S] | None = None) -> None:
+        self._me = me
+        self._machine = machine
+        self._saved = saved
+        """The state that was known before; the fallback if all other members have forgotten too."""
+        self.known: Snapshot[S] | None = None
+        """The present state; None while the state is not known."""
+        self.seen: dict[int, int] = {}
+        """How far each member that knows the state has come, by the member's own report."""
+        self._voter = self._founder = False
+        self._ring: frozenset[int] = frozenset()
+        self._members: frozenset[int] = frozenset()
+        self._since: list[tuple[int, Do]] = []
+        """Operations that have come while the state is not known."""
+        self._serial = 0
+        """The number of this member's request; after a change of the group the member asks
+        again."""
+        self._askers: dict[int, int] = {}
+        """Other members' requests since the last change, not known to be answered."""
+        self._ignorant: dict[int, Ignorant] = {}
+        """The answer of each ignorant member that received the request."""
+        self._begun = False
+        """A member has begun since the last change."""
+        self._begin_sent = 0
+
+    # -- events ------------------------------------------------------------------------------------
+
+    def change(
+        self, members: frozenset[int], left: frozenset[int], joined: frozenset[int], *, firm: bool
+    ) -> list[GroupMessage]:
+        """Handle a change of the group; return the messages to send.
+
+        Not `firm`: other members' operations in the meantime may supersede this member's state.
+        """
+        self._members = members
+        self._askers = {}
+        self._begun = False
+        for node in left | joined:
+            self.seen.pop(node, None)
+        if self._me in joined or not firm:
+            self._forget()
+        return [] if self.known else self._ask()
+
+    def learn(self, *, voter: bool, founder: bool, ring: frozenset[int]) -> list[GroupMessage]:
+        """Record whether this node votes, is the first voter, and which nodes are in the ring."""
+        news = voter and not self._voter
+        self._voter, self._founder, self._ring = voter, founder, ring
+        if self.known or not self._members:
+            return []
+        return self._ask() if news else self._begin_if_due()
+
+    def ask_again(self) -> list[GroupMessage]:
+        """Return the request to repeat after a delay; no message if all is well."""
+        if self.known or not self._members:
+            return []
+        return [Ask(self._serial, self._voter, urgent=True)]
+
+    def deliver(self, sender: int, message: GroupMessage) -> list[GroupMessage]:
+        """Handle the next message in the group's order; return the messages to send."""
+        match message:
+            case Do():
+                return self._on_operation(sender, message)
+            case Seen():
+                self.seen[sender] = message.index
+            case Ask():
+                return self._on_ask(sender, message)
+            case Answer() if (message.to, message.serial) == (self._me, self._serial):
+                return self._on_answer(message)
+            case Ignorant() if (message.to, message.serial) == (self._me, self._serial):
+                self._ignorant[sender] = message
+                return self._begin_if_due()
+            case Begin():
+                return self._on_begin(sender, message.serial)
+        return []
+
+    # -- asking ----------------------------------------------------------------------------------
+
+    def _forget(self) -> None:
+        self._saved = self.known or self._saved
+        self.known = None
+        self.seen.pop(self._me, None)
+        self._since = []
+
+    def _ask(self) -> list[GroupMessage]:
+        self._serial += 1
+        self._ignorant = {}
+        return [Ask(self._serial, self._voter, urgent=False)]
+
+    def _on_ask(self, joiner: int, ask: Ask) -> list[GroupMessage]:
+        if joiner != self._me:
+            self.seen.pop(joiner, None)
+        if self.known:
+            # An urgent request was not answered in time: `lowest` may name the wrong member.
+            lowest = min(self.seen.keys() | {self._me})
+            mine = joiner != self._me and (ask.urgent or lowest == self._me)
+            return [self._answer(joiner, ask.serial)] if mine else []
+        self._askers[joiner] = ask.serial
+        index = self._saved.index if self._saved else -1
+        return [Ignorant(joiner, ask.serial, self._voter, index)] if ask.voter else []
+
+    def _answer(self, joiner: int, serial: int) -> Answer:
+        assert self.known
+        return Answer(joiner, serial, self.seen, vars(self.known))
+
+    def _on_answer(self, answer: Answer) -> list[GroupMessage]:
+        if self.known:
+            return []
+        known = Snapshot.load(self._machine, answer.known)
+        for node, index in answer.seen.items():
+            if node in self._members and node not in self.seen and node not in self._askers:
+                self.seen[node] = index
+        return self._know(known)
+
+    def _know(self, known: Snapshot[S]) -> list[GroupMessage]:
+        for sender, operation in self._since:
+            with contextlib.suppress(ProtocolError):  # the other members have refused it too
+                known = known.apply(self._machine, sender, operation)
+        self.known, self._since = known, []
+        return [Seen(known.index)]
+
+    # -- beginning -------------------------------------------------------------------------------
+
+    def _begin_if_due(self) -> list[GroupMessage]:
+        if self.known or not self._voter or self._begin_sent == self._serial:
+            return []
+        if self._me not in self._ignorant:
+            return []  # this member's request has not arrived yet, or was made without a vote
+        if not self._founder:
+            # A node of the ring whose daemon is away may have come furthest.
+            if not (self._ignorant.keys() >= self._members >= self._ring):
+                return []
+            voters = {n: one.index for n, one in self._ignorant.items() if one.voter}
+            if self._me != max(voters, key=lambda n: (voters[n], -n)):
+                return []
+        self._begin_sent = self._serial
+        return [Begin(self._serial)]
+
+    def _on_begin(self, sender: int, serial: int) -> list[GroupMessage]:
+        if self._begun or self._askers.get(sender) != serial:
+            return []  # a change has overtaken the message, or another member was first
+        self._begun = True
+        if sender != self._me or self.known:
+            return []
+        messages = self._know(self._saved or Snapshot(self._machine.begin, 0, {}))
+        askers = {n: asked for n, asked in self._askers.items() if n != self._me}
+        return [*(self._answer(n, asked) for n, asked in askers.items()), *messages]
+
+    # -- operations ------------------------------------------------------------------------------
+
+    def _on_operation(self, sender: int, message: Do) -> list[GroupMessage]:
+        if self.known is None:
+            self._since.append((sender, message))
+            return []
+        self.known = self.known.apply(self._machine, sender, message)
+        return [Seen(self.known.index)]

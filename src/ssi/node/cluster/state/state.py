@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The whole replicated state, and its operations."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+from ssi.node.cluster.state.addresses import Addresses
+from ssi.node.cluster.state.init import Init
+from ssi.node.cluster.state.keepalive import Keepalive
+from ssi.node.cluster.state.listeners import Listeners
+from ssi.node.cluster.state.mirror import Mirror
+from ssi.node.cluster.state.objects import Objects
+from ssi.node.cluster.state.operation import Operation, load_operation
+from ssi.node.cluster.state.registers import Registers
+from ssi.node.cluster.state.replica import Machine
+from ssi.node.cluster.state.services import Services
+from ssi.node.cluster.state.timeline import Timeline
+from ssi.node.cluster.state.view import View
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class State:
+    """The replicated state."""
+
+    view: View = dataclasses.field(default_factory=View)
+    init: Init = dataclasses.field(default_factory=Init)
+    registers: Registers = dataclasses.field(default_factory=Registers)
+    objects: Objects = dataclasses.field(default_factory=Objects)
+    services: Services = dataclasses.field(default_factory=Services)
+    keepalive: Keepalive = dataclasses.field(default_factory=Keepalive)
+    listeners: Listeners = dataclasses.field(default_factory=Listeners)
+    addresses: Addresses = dataclasses.field(default_factory=Addresses)
+    mirror: Mirror = dataclasses.field(default_factory=Mirror)
+    timeline: Timeline = dataclasses.field(default_factory=Timeline)
+
+    def apply(self, operation: Operation[Any]) -> State:
+        """Return the state after an operation, or raise ProtocolError."""
+        changed = operation.apply(getattr(self, operation.PART), self.view)
+        parts = {operation.PART: changed}
+        if isinstance(changed, View):
+            parts["timeline"] = self.timeline.follow_view(self.view, changed)
+        elif isinstance(changed, Keepalive):
+            parts["timeline"] = self.timeline.follow_keepalive(self.keepalive, changed, self.view)
+        return dataclasses.replace(self, **parts)
+
+
+MACHINE = Machine(State, State(), lambda state, message: state.apply(load_operation(message)))

@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The timeline: the last events of the cluster, in one order on all members."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from ssi.common.events import Event, Kind
+from ssi.common.nodes import NodeNumber, fold_nodes
+from ssi.common.textfile import make_printable
+from ssi.node.cluster.state.keepalive import Keepalive
+from ssi.node.cluster.state.operation import Operation, Positive
+from ssi.node.cluster.state.view import NodeState, View
+
+REMEMBERED = 100
+"""Each ssid saves the whole state after each operation."""
+
+MAX_TEXT = 200
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Timeline:
+    """A move is an operation of its own; the other events follow from other operations."""
+
+    events: tuple[Event, ...] = ()
+
+    def follow_view(self, before: View, now: View) -> Timeline:
+        """Return the timeline with the events that led from one view to the next."""
+        timeline = self
+        for one in now.transitions:
+            if one.number > before.last and one.is_simple:
+                kind, how = Kind.NODEDOWN, "died" if one.now is NodeState.KCLEANUP else "leaves"
+                if one.now is NodeState.UP:
+                    kind, how = Kind.NODEUP, "is up"
+                text = f"node{one.node} {how}; members: {fold_nodes(now.members) or 'none'}"
+                timeline = timeline.add(Event(0, one.time, one.view, kind, one.node, text))
+        node, former = now.init_node, before.init_node
+        if node and former and node != former:
+            text = f"node{node} took over init and the cluster addresses from node{former}"
+            time = now.transitions[-1].time
+            return timeline.add(Event(0, time, now.number, Kind.TAKEOVER, node, text, former))
+        return timeline
+
+    def follow_keepalive(self, before: Keepalive, now: Keepalive, view: View) -> Timeline:
+        """Return the timeline with the program that keepalive has given to another node."""
+        nodes = {slot.number: slot.node for slot in before.slots if not slot.is_held(view)}
+        slot = now.find_run(now.runs) if now.runs > before.runs else None
+        if not slot or (former := nodes.get(slot.number, 0)) in {0, slot.node}:
+            return self
+        text = f"node{slot.node} took over {now.program_of(slot).path} from node{former}"
+        # The program has ended, or its node has.
+        time = max(slot.last_died, view.nodes[former].since if former in view.nodes else 0.0)
+        return self.add(Event(0, time, view.number, Kind.TAKEOVER, slot.node, text, former))
+
+    def add(self, event: Event) -> Timeline:
+        """Return the timeline with `event`, which gets the next number."""
+        number = self.events[-1].number + 1 if self.events else 1
+        text = make_printable(event.text[:MAX_TEXT])
+        numbered = dataclasses.replace(event, number=number, text=text)
+        return Timeline((*self.events, numbered)[-REMEMBERED:])
+
+
+class RecordMove(Operation[Timeline], kind="move"):
+    """A process has moved from the node `former` to `node`."""
+
+    pid: Positive
+    name: str
+    former: NodeNumber
+    node: NodeNumber
+    time: float
+
+    def apply(self, now: Timeline, view: View) -> Timeline:
+        node, former, pid = self.node, self.former, self.pid
+        text = f"{self.name} ({pid}) moved from node{former} to node{node}"
+        return now.add(Event(0, self.time, view.number, Kind.MOVE, node, text, former, pid))

@@ -1,0 +1,208 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The view: the numbered membership that is the same on every member, and each node's state."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from collections.abc import Collection, Mapping
+
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Natural
+from ssi.node.cluster.state.operation import Operation, Positive
+
+HISTORY = 256
+"""Transitions that are remembered."""
+
+
+class NodeState(enum.StrEnum):
+    """OpenSSI's eight states of a node."""
+
+    NEVERUP = "NEVERUP"
+    COMINGUP = "COMINGUP"
+    """The node's ssid has joined; the node has not mounted the root yet."""
+    UP = "UP"
+    SHUTDOWN = "SHUTDOWN"
+    """The node is being shut down in order: its services end, and then the node is GOINGDOWN."""
+    GOINGDOWN = "GOINGDOWN"
+    """The node's processes end, and the node unmounts the root."""
+    KCLEANUP = "KCLEANUP"
+    """The node's death is confirmed; the other kernels recover its locks and journal."""
+    UCLEANUP = "UCLEANUP"
+    """rc.nodedown runs for the node."""
+    DOWN = "DOWN"
+
+
+ALIVE = frozenset({NodeState.COMINGUP, NodeState.UP, NodeState.SHUTDOWN, NodeState.GOINGDOWN})
+STAYS_INIT = frozenset({NodeState.UP, NodeState.SHUTDOWN})
+_S = NodeState
+
+LEGAL = {
+    (_S.UP, _S.SHUTDOWN), (_S.UP, _S.GOINGDOWN), (_S.SHUTDOWN, _S.UP), (_S.SHUTDOWN, _S.GOINGDOWN),
+}  # fmt: skip
+"""The transitions that a user may request (clusternode_setstate); the rest are automatic."""
+
+PREDECESSORS: Mapping[NodeState, Collection[NodeState]] = {
+    _S.NEVERUP: (), _S.COMINGUP: (), _S.UP: (_S.COMINGUP, _S.SHUTDOWN), _S.SHUTDOWN: (_S.UP,),
+    _S.GOINGDOWN: (_S.UP, _S.SHUTDOWN), _S.KCLEANUP: ALIVE, _S.UCLEANUP: (_S.KCLEANUP,),
+    _S.DOWN: (_S.KCLEANUP, _S.UCLEANUP),
+}  # fmt: skip
+"""The states from which a node may enter each state; COMINGUP has an operation of its own."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Node:
+    """The state of one node; `boot` is its boot ID, `since` is a Unix time in seconds."""
+
+    state: NodeState
+    boot: str
+    since: float
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Transition:
+    """One node's change from one state to another, and the view from then on."""
+
+    number: Natural
+    time: float
+    node: NodeNumber
+    was: NodeState
+    now: NodeState
+    cause: str
+    view: Natural
+
+    @property
+    def is_simple(self) -> bool:
+        """Whether the node became UP, or ceased to be."""
+        return (self.was is NodeState.UP) != (self.now is NodeState.UP)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Event:
+    """A nodeup or nodedown whose script has not been run to its end yet."""
+
+    number: Natural
+    kind: str
+    node: NodeNumber
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class View:
+    """The membership. `number` grows by one with each change of `members`."""
+
+    number: Natural = 0
+    nodes: Mapping[NodeNumber, Node] = dataclasses.field(default_factory=dict)
+    init_node: NodeNumber | None = None
+    """Runs the cluster-wide services; when this node is lost, the lowest member takes over."""
+    life: str = ""
+    """Names this life of the cluster: the boot ID of the first node."""
+    transitions: tuple[Transition, ...] = ()
+    events: tuple[Event, ...] = ()
+
+    @property
+    def members(self) -> tuple[int, ...]:
+        """The nodes that are up."""
+        return tuple(sorted(n for n, node in self.nodes.items() if node.state is NodeState.UP))
+
+    @property
+    def alive(self) -> frozenset[int]:
+        """The nodes whose death is not confirmed, members or not."""
+        return frozenset(n for n, node in self.nodes.items() if node.state in ALIVE)
+
+    def state_of(self, node: int) -> NodeState:
+        """Return the state of `node`, any number."""
+        return self.nodes[node].state if node in self.nodes else NodeState.NEVERUP
+
+    def boot_of(self, node: int) -> str:
+        """Return the present or last boot ID of `node`."""
+        return self.nodes[node].boot if node in self.nodes else ""
+
+    def is_alive(self, node: int, boot: str) -> bool:
+        """Return whether this boot of `node` has not ended."""
+        return self.state_of(node) in ALIVE and self.boot_of(node) == boot
+
+    def last_of(self, node: int) -> Transition | None:
+        """Return the last transition of `node` that is remembered."""
+        return next((each for each in reversed(self.transitions) if each.node == node), None)
+
+    @property
+    def last(self) -> int:
+        """The number of the last transition, 0 before the first."""
+        return self.transitions[-1].number if self.transitions else 0
+
+    def move(self, node: int, state: NodeState, boot: str, time: float, cause: str) -> View:
+        """Return the view once `node`, with boot ID `boot`, has gone to `state`."""
+        was = self.state_of(node)
+        nodes = {**self.nodes, node: Node(state, boot, time)}
+        number = self.number + (NodeState.UP in {was, state})
+        transition = Transition(self.last + 1, time, node, was, state, cause, number)
+        moved = dataclasses.replace(
+            self, number=number, nodes=nodes, events=(*self.events, *_list_events(transition)),
+            transitions=(*self.transitions, transition)[-HISTORY:],
+        )  # fmt: skip
+        if self.init_node is not None and moved.state_of(self.init_node) in STAYS_INIT:
+            return moved
+        return dataclasses.replace(moved, init_node=_choose_init(moved))
+
+
+class Coming(Operation[View], kind="coming"):
+    """A node's ssid has joined."""
+
+    node: NodeNumber
+    boot: str
+    time: float
+
+    def apply(self, now: View, _: View) -> View:
+        node, former = self.node, now.boot_of(self.node)
+        if node in now.alive:
+            if self.boot == former:
+                return now
+            # A node cannot run twice, so its former boot is over.
+            now = now.move(node, NodeState.KCLEANUP, former, self.time, "the node is back")
+        elif not now.life:
+            now = dataclasses.replace(now, life=self.boot)
+        return now.move(node, NodeState.COMINGUP, self.boot, self.time, "ssid has joined")
+
+
+class SetState(Operation[View], kind="state"):
+    """Change a node's state; an operation about a former boot or state changes nothing."""
+
+    node: NodeNumber
+    boot: str
+    state: NodeState
+    time: float
+    cause: str
+
+    def apply(self, now: View, _: View) -> View:
+        if (
+            self.boot != now.boot_of(self.node)
+            or now.state_of(self.node) not in PREDECESSORS[self.state]
+        ):
+            return now
+        return now.move(self.node, self.state, self.boot, self.time, self.cause)
+
+
+class EventDone(Operation[View], kind="event-done"):
+    """The script of an event has run to its end."""
+
+    event: Positive
+
+    def apply(self, now: View, _: View) -> View:
+        left = tuple(event for event in now.events if event.number != self.event)
+        return dataclasses.replace(now, events=left)
+
+
+def _choose_init(view: View) -> int | None:
+    lowest = min(view.members, default=None)
+    if view.init_node is None and lowest != min(view.alive, default=None):
+        return None  # a starting cluster waits for the lowest node that is coming up
+    return lowest
+
+
+def _list_events(moved: Transition) -> list[Event]:
+    if moved.now is NodeState.UP and moved.was is NodeState.COMINGUP:
+        return [Event(moved.number, "nodeup", moved.node)]
+    # A node that was never up causes no nodedown.
+    if moved.now is NodeState.KCLEANUP and moved.was is not NodeState.COMINGUP:
+        return [Event(moved.number, "nodedown", moved.node)]
+    return []

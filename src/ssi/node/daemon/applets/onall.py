@@ -1,0 +1,169 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""onall: runs a command on all nodes that are up, as the caller."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import re
+from collections.abc import Iterable, Sequence
+
+from ssi.common import frames
+from ssi.common.errors import NodeLost, SsiError, UsageError
+from ssi.common.nodes import parse_nodes
+from ssi.common.streams import Credit
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Stream
+from ssi.node.daemon.applets.arguments import Parser, parsed
+from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
+from ssi.node.userland.local import LocalServer, Output, Request
+from ssi.node.userland.runner import (
+    STDIN_WINDOW,
+    FromCommand,
+    Piece,
+    RunCommand,
+    ToCommand,
+    split_request,
+)
+
+_ENOUGH = 2**62
+
+_PLAIN = re.compile(r"[\w@%+:,./-]*", re.ASCII)
+"""A word that means nothing to a shell."""
+
+
+class _Run:
+    """The command on one node."""
+
+    def __init__(self, node: int, reader: Reader) -> None:
+        self.node = node
+        self.outcome = Outcome(FAILED, f"node{node}: the command did not run")
+        self._reader = reader
+        self._credit = Credit(STDIN_WINDOW)
+        self._stream: Stream[int] | None = None
+        self._opened = asyncio.Event()
+
+    async def follow(self, ics: Ics, command: RunCommand, rest: Sequence[Piece]) -> None:
+        """Run the command to its end."""
+        try:
+            async with ics.call(self.node, command) as stream:
+                for part in rest:
+                    await stream.send(part)
+                self._stream = stream
+                self._opened.set()
+                while (given := await stream.receive(FromCommand)) is not None:
+                    await self._take(given)
+                status = await stream.answer()
+            self.outcome = Outcome(status)
+        except NodeLost as error:
+            self.outcome = Outcome(FAILED, str(error))
+        except SsiError as error:
+            self.outcome = Outcome(FAILED, f"node{self.node}: {error}")
+        finally:
+            self._opened.set()
+            self._credit.add(_ENOUGH)  # no sender need wait for credit
+
+    async def _take(self, part: FromCommand) -> None:
+        if part.used:
+            self._credit.add(part.used)
+        for name, data in ("stdout", part.stdout), ("stderr", part.stderr):
+            if data:
+                await self._reader.take(self.node, name, data)
+
+    async def send(self, part: ToCommand) -> None:
+        """Send the command input or a signal."""
+        await self._opened.wait()
+        await self._credit.take(len(part.stdin))
+        if self._stream:
+            await self._stream.send(part)
+
+
+async def _relay_signals(request: Request, runs: Sequence[_Run]) -> None:
+    while True:
+        signal = await request.inbox.receive_signal()
+        await _send_all(runs, ToCommand(signal=signal.number))
+
+
+async def _relay_input(request: Request, runs: Sequence[_Run]) -> None:
+    data = b"-"
+    while data:
+        data = await request.inbox.receive_input()
+        await _send_all(runs, ToCommand(data))
+
+
+async def _send_all(runs: Iterable[_Run], part: ToCommand) -> None:
+    await asyncio.gather(*(run.send(part) for run in runs))
+
+
+def make_command(words: Sequence[str]) -> list[str]:
+    """Return the argv: the words, or a shell for a single word that only a shell understands."""
+    if words[:1] == ["--"]:
+        words = words[1:]
+    if not words:
+        raise UsageError("no command is given", hint="onall --help")
+    if len(words) == 1 and not _PLAIN.fullmatch(words[0]):
+        return ["/bin/sh", "-c", words[0]]
+    return list(words)
+
+
+class Onall:
+    """The command."""
+
+    def __init__(self, ics: Ics, cluster: Cluster) -> None:
+        self._ics = ics
+        self._cluster = cluster
+
+    def register(self, server: LocalServer) -> None:
+        """Register the applet with `server`."""
+        server.serve("onall", parsed(_parser, self.run))
+
+    async def run(self, options: argparse.Namespace, request: Request, output: Output) -> int:
+        """Run the command everywhere; return the largest status."""
+        argv = make_command(options.command)
+        if not request.cwd:
+            raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
+        members = self._cluster.state.view.members
+        nodes = sorted(parse_nodes(options.nodes) if options.nodes else members)
+        reader = _choose(options, output)
+        runs = [_Run(node, reader) for node in nodes]
+        environment = [f"{name}={value}" for name, value in request.environment.items()]
+        first, rest = split_request(
+            frames.encode_call(argv, environment, request.cwd, request.umask)
+        )
+        command = RunCommand(request.uid, request.gid, request.groups, first)
+        async with asyncio.TaskGroup() as group:
+            relaying = [group.create_task(relay(request, runs))
+                        for relay in (_relay_signals, _relay_input)]  # fmt: skip
+            following = [group.create_task(run.follow(self._ics, command, rest)) for run in runs]
+            await asyncio.wait(following)
+            for task in relaying:
+                task.cancel()
+        await reader.end({run.node: run.outcome for run in runs})
+        return max((run.outcome.status for run in runs), default=0)
+
+
+def _choose(options: argparse.Namespace, output: Output) -> Reader:
+    if options.json:
+        return Json(output)
+    return Live(output) if options.live else Folded(output)
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "onall",
+        "Run CMD on all nodes that are up, as you are: user, groups, directory, umask, "
+        "environment. "
+        "Identical output is shown once, when all nodes have finished; errors at once. The exit "
+        "status is the largest; 255 for a node where CMD did not run or that was lost. Standard "
+        "input goes to every node: to prevent that, give </dev/null. CMD's words are given to the "
+        "program as they are; a single word that only a shell understands is run by /bin/sh.",
+    )
+    parser.add_argument("-n", dest="nodes", metavar="NODES", help="only these nodes, as 1-3,7")
+    shown = parser.add_mutually_exclusive_group()
+    shown.add_argument("--live", action="store_true", help="show each line as it comes")
+    shown.add_argument("--json", action="store_true", help="print JSON")
+    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
+    return parser
+
+
+PARSERS = [_parser]

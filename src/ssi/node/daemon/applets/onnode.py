@@ -1,0 +1,238 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""onnode, fast: run a command on another node, as if it ran here."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import errno
+import functools
+import logging
+import os
+import secrets
+import signal
+from collections.abc import Sequence
+
+from ssi.common import frames
+from ssi.common.errors import NodeLost, ProtocolError, SsiError, UsageError
+from ssi.node.base.caller import parse_caller, read_limits
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import NICE, START, read_stat, read_status
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.daemon.applets.arguments import Parser, parse
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.descriptors import Calm, Descriptor, describe, list_inherited
+from ssi.node.process.lifecycle.ghost import Ghost, Phase, on_end, on_forget
+from ssi.node.process.messages import StartBody, StartFailure
+from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hello, parse_report
+from ssi.node.process.pins import pin_process
+from ssi.node.services.leveller.service import Leveller
+from ssi.node.userland.local import LocalServer, Output, Request
+from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, split_request
+
+logger = logging.getLogger(__name__)
+
+
+class NotStarted(SsiError):
+    """The command cannot be run on the target node."""
+
+    code = "not-started"
+    exit_status = NOT_EXECUTABLE
+
+
+class NotFound(NotStarted):
+    """The target node has no such command."""
+
+    exit_status = NOT_FOUND
+
+
+class Onnode:
+    """The command, by all its names."""
+
+    def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace, leveller: Leveller) -> None:
+        self._leveller = leveller
+        self._cluster = cluster
+        self._ics = ics
+        self._ghosts = space.ghosts
+        self._stand_ins = space.locator.stand_ins
+        self._launcher = space.launcher
+        self._calm = Calm()
+
+    def register(self, server: LocalServer) -> None:
+        """Register the applets with `server`."""
+        server.serve("onnode", self.run)
+        server.serve("fast", self.run)
+        server.serve("place", self.place)
+
+    async def run(self, request: Request, output: Output) -> int:
+        """Make the caller the ghost of its command."""
+        options = await parse(_parser(request.name), request, output)
+        if options is None:
+            return 0
+        command = options.command[1:] if options.command[:1] == ["--"] else options.command
+        if not command:
+            raise UsageError("no command is given", hint=f"{request.name} --help")
+        return await self._run(request, output, options, command)
+
+    async def place(self, request: Request, output: Output) -> int:
+        """Start a program that a process below bash-ll executes on the node that serves it best."""
+        if len(request.argv) < 4 or not request.argv[1].isdigit():
+            raise UsageError("place INODE PATH WORD...: native/lib/levelled.c calls this applet")
+        inode, program = int(request.argv[1]), list(request.argv[2:])
+        placement = self._leveller.place(inode, request.pid)
+        options = argparse.Namespace(node=placement.node, pin=False)
+        try:
+            status = await self._run(request, output, options, program)
+        except NotStarted as error:
+            logger.info("%s begins here: %s", program[0], error)
+            return _begin_here(request, output, program, pin=False)
+        placement.end()
+        return status
+
+    async def _run(
+        self, request: Request, output: Output, options: argparse.Namespace, command: list[str]
+    ) -> int:
+        kind, _, _, data = parse_report(await request.inbox.receive_report())
+        if kind != Report.HELLO:
+            raise ProtocolError(f"a report of kind {kind} before the first")
+        hello = parse_hello(data)
+        # A ghost that an earlier ssid knew comes back with the same request.
+        known = self._ghosts.recognize(request.pid, hello.keeps)
+        if known and not known.starts:
+            await self._ghosts.attend(known, request, output)
+        if hello.keeps:
+            return 0  # the ghost's command must not run again
+        node = known.node if known else await self._choose(options)
+        if node == self._cluster.node:
+            return _begin_here(request, output, command, pin=options.pin)
+        state = await self._cluster.wait_known()
+        if not known and node not in state.view.members:
+            raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows the nodes")
+        if not known and not request.cwd:
+            raise NotStarted("the current directory is gone", hint="go to another, as with `cd`")
+        fields = read_stat(request.pid)
+        ghost = known or self._ghosts.add(
+            Ghost(secrets.token_hex(8), request.pid, node, int(fields[START]), Phase.STARTING)
+        )
+        try:
+            _check_parent(int(fields[1]), named=request.name == "place" and not known)
+            failure = await self._start(
+                ghost, request, command, fields, hello, pinned=options.pin, may_run=bool(known)
+            )
+        except BaseException:
+            # The command may have been started all the same, if the caller was killed meanwhile.
+            self._ghosts.apply(ghost, on_end)
+            raise
+        if failure:
+            self._ghosts.apply(ghost, on_forget)
+            error, what = failure.error, failure.what or command[0]
+            is_missing = error == errno.ENOENT and what == command[0]
+            raise (NotFound if is_missing else NotStarted)(
+                f"node{node}: {what}: {os.strerror(error)}"
+            )
+        await self._ghosts.attend(ghost, request, output)
+        return 0
+
+    async def _describe_opened(self, pid: int) -> list[Descriptor]:
+        opened = list_inherited(pid)
+        if self._calm.has_all(opened):
+            return describe(pid, opened)
+
+        def look() -> list[Descriptor]:
+            if self._launcher.pid:  # this daemon may have just begun
+                self._calm.learn(self._launcher.pid)
+            return describe(pid, opened)
+
+        return await asyncio.to_thread(look)
+
+    async def _choose(self, options: argparse.Namespace) -> int:
+        """Return the node that is named, or for `fast` the node with the least to do."""
+        node: int = options.node if "node" in options else self._leveller.loads.find_least()
+        return node
+
+    async def _start(
+        self, ghost: Ghost, request: Request, command: list[str], fields: Sequence[str],
+        hello: Hello, *, pinned: bool, may_run: bool,
+    ) -> StartFailure | None:  # fmt: skip
+        """Have the body started, given the caller's stat; raises OSError if it has ended.
+
+        A command that may have run ends with a lost node, so that no caller runs it again.
+        """
+        pid, named = request.pid, request.name == "place"
+        parent, group, session, tty = map(int, fields[1:5])
+        status = read_status(pid)
+        variables = [f"{name}={value}" for name, value in request.environment.items()]
+        encoded = frames.encode_call(command, variables, request.cwd, request.umask)
+        first, rest = split_request(encoded)
+        start = StartBody(
+            ghost.id, parse_caller(status), parent, group, session, tty, int(fields[NICE]),
+            read_limits(pid), status.get("NoNewPrivs") == ["1"], hello.blocked,
+            hello.ignored & ~(1 << (signal.SIGKILL - 1)), hello.death_signal,
+            await self._describe_opened(pid), self._stand_ins.devices_of(pid), pinned, named,
+            first,
+        )  # fmt: skip
+        while ghost.starts:
+            try:
+                async with self._ics.call(ghost.node, start) as stream:
+                    may_run = True
+                    for part in rest:
+                        await stream.send(part)
+                    return await stream.answer()
+            except NodeLost:
+                continue  # the node's ssid ended: the next ssid knows of a start under way
+            except SsiError as error:
+                raise NotStarted(f"node{ghost.node}: {error}", hint=error.hint) from error
+        if not may_run:
+            raise NotStarted(f"node{ghost.node} was lost")
+        return None
+
+
+def _check_parent(parent: int, *, named: bool) -> None:
+    """Raise NotStarted if a program has lost its parent, and would lead a session elsewhere.
+
+    A caller of `onnode` has asked for a node, and gets that node regardless.
+    """
+    if named and not origin_of(parent):
+        raise NotStarted("the program's parent has ended")
+
+
+def _begin_here(request: Request, output: Output, command: list[str], *, pin: bool) -> int:
+    """Make the caller execute its command, which is the last words of its own argv."""
+    if pin:
+        pin_process(request.pid)
+    output.order(pack_order(Order.HERE, value=len(request.argv) - len(command)))
+    return 0
+
+
+NAMED = "node NODE"
+LEAST = "the node with the least to do, which may be this node,"
+AS_HERE = (
+    "as if it ran here: with this terminal and these descriptors, directory, environment, limits "
+    "and rights, the same PID, in this process group and session. The exit status is CMD's; 127 if "
+    "there is no CMD on the node, 126 if it cannot be run there or the node is not up. If the node "
+    "is lost, CMD has died of SIGKILL."
+)
+
+
+def _parse_number(text: str) -> int:
+    """Return the number in `text`; the view decides later whether that node exists."""
+    try:
+        return int(text.removeprefix("node"))
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a node number") from None
+
+
+@functools.cache
+def _parser(name: str) -> Parser:
+    where = LEAST if name == "fast" else NAMED
+    parser = Parser(name, f"Run CMD on {where} {AS_HERE}")
+    parser.usage = f"{name} [-h] [-p] {'' if name == 'fast' else 'NODE '}CMD [ARG...]"
+    parser.add_argument("-p", dest="pin", action="store_true", help="pin CMD to that node")
+    if name != "fast":
+        parser.add_argument("node", metavar="NODE", type=_parse_number, help="1 or node1")
+    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
+    return parser
+
+
+PARSERS = [*(functools.partial(_parser, name) for name in ("onnode", "fast"))]

@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node's boot: ring, admission, locks, root, userland. ssid reports each phase to the host."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import (
+    AddJournals,
+    Admit,
+    JournalsAdded,
+    NeedJournal,
+    PhaseName,
+    PhaseReached,
+    Trouble,
+    Vote,
+)
+from ssi.node.base import firewall
+from ssi.node.base.hostline import HostLine
+from ssi.node.base.pids import claim_range, maintain_range
+from ssi.node.base.settings import MIRROR, Settings
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.cluster import dlm
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.members import Members
+from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
+from ssi.node.userland import root
+from ssi.node.userland.launcher import check_program
+from ssi.node.userland.logs import kernellog
+
+logger = logging.getLogger(__name__)
+
+COROSYNC_S = 60.0
+DLM_S = 60.0
+
+
+STARTS = Path("/run/ssid.starts")
+"""A line for each start of this daemon since it last came up; see /sbin/ssi-node."""
+
+
+class Boot:
+    """Brings the node up once; a restarted ssid passes through the phases that are done already."""
+
+    def __init__(
+        self, settings: Settings, host: HostLine, members: Members, cluster: Cluster,
+        disk: root.Disk, group: asyncio.TaskGroup, *, restarted: bool,
+    ) -> None:  # fmt: skip
+        self._disk = disk
+        self._group = group
+        self._cluster = cluster
+        self._settings = settings
+        self._host = host
+        self._members = members
+        self._admitted = asyncio.Event()
+        host.on(Admit, lambda _: self._admitted.set())
+        self._journal_made = asyncio.Event()
+        host.on(Vote, lambda _: members.claim_vote(first=not restarted))
+        host.on(AddJournals, self._on_journals)
+
+    def _report(self, phase: PhaseName) -> None:
+        uptime = float(Path("/proc/uptime").read_text().split()[0])
+        logger.info("phase %s after %.2f s", phase, uptime)
+        self._host.send(PhaseReached(phase, uptime))
+
+    async def run(self, open_userland: Callable[[], Awaitable[None]]) -> bool:
+        """Boot until users may log in; on failure, report the reason to the host and return False.
+
+        `open_userland` starts the services that programs of the root need, before any program runs.
+        """
+        try:
+            await self._join()
+            await self._open(open_userland)
+        except SsiError as error:
+            logger.exception("boot")
+            self._host.send(Trouble(str(error)))
+            return False
+        STARTS.unlink(missing_ok=True)
+        return True
+
+    async def _join(self) -> None:
+        self._report("init")
+        await self._members.connect(timeout_s=COROSYNC_S)
+        await self._cluster.join()
+        self._report("ring")
+        coming = self._group.create_task(self._cluster.come())
+        if root.is_mounted():
+            self._members.claim_vote()
+        else:
+            self._block_users()
+            # The host alone decides which nodes may mount: see docs/internals/quorum.md.
+            await self._admitted.wait()
+            dlm.start_dlm()
+            await dlm.wait_ready(self._settings.node, timeout_s=DLM_S)
+            self._report("locks")
+            await self._mount()
+        # A voter must know the state: the voter may soon be the cluster's last node.
+        await coming
+        self._members.claim_vote()
+
+    def _block_users(self) -> None:
+        try:
+            firewall.block_users()
+        except OSError as error:
+            if self._settings.root == MIRROR or not self._settings.is_virtual:
+                raise SsiError(f"nftables cannot keep users from the daemons: {error}") from error
+            # A kernel that the owner has named may lack nftables.
+            logger.warning("users can send to corosync and the DLM: nftables: %s", error)
+
+    async def _mount(self) -> None:
+        while True:
+            self._journal_made.clear()
+            try:
+                await root.mount_root(await self._disk.open())
+            except root.NoJournal:
+                self._host.send(NeedJournal())
+                await self._journal_made.wait()
+            else:
+                return
+
+    def _on_journals(self, order: AddJournals) -> None:
+        if order.wanted == 0:
+            self._journal_made.set()
+        else:
+            self._group.create_task(self._add_journals(order.wanted))
+
+    async def _add_journals(self, wanted: int) -> None:
+        try:
+            await root.add_journals(wanted)
+        except SsiError as error:
+            self._host.send(Trouble(str(error)))
+        else:
+            self._host.send(JournalsAdded(wanted))
+
+    async def _open(self, open_userland: Callable[[], Awaitable[None]]) -> None:
+        self._report("mounted")
+        claim_range(self._settings.node)
+        self._group.create_task(maintain_range(self._settings.node))
+        claim_identifiers(self._cluster)
+        state = await self._cluster.wait_known()
+        await root.enter_userland(self._settings.node, state.view.life)
+        # The root may stand still when this daemon is restarted.
+        await by_own_thread(check_program)
+        kernellog.quiet_console()
+        await open_userland()
+        await self._disk.join()
+        await self._cluster.rise()
+        self._report("ready")
+        # The caller starts the node's services, which the first command may need.
+        self._group.create_task(self._add_swap())
+
+    async def _add_swap(self) -> None:
+        has_one = len(Path("/proc/swaps").read_text().splitlines()) > 1
+        if has_one or not Path(self._settings.swap).is_block_device():
+            return
+        try:
+            await root.run("mkswap", self._settings.swap)
+            await root.run("swapon", self._settings.swap)
+        except SsiError as error:
+            logger.warning("no swap: %s", error)

@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The node daemon: one TaskGroup with a task for each service."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from functools import partial
+
+from ssi.common.hostmessages import Hello, Key
+from ssi.node.base import features, health, heap, watchdog
+from ssi.node.base.health import auto_restart
+from ssi.node.base.hostline import HostLine, open_line
+from ssi.node.base.logs import NodeLog
+from ssi.node.base.power import give_up, power_off
+from ssi.node.base.settings import BOOT_ID, MIRROR, Settings
+from ssi.node.cluster.clocks import Clocks
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.members import Members
+from ssi.node.daemon import withdrawal
+from ssi.node.daemon.applets.api import Api
+from ssi.node.daemon.applets.fastnode import Fastnode
+from ssi.node.daemon.applets.init import InitApplets
+from ssi.node.daemon.applets.loadlevel import Loadlevel
+from ssi.node.daemon.applets.migrate import Migrate
+from ssi.node.daemon.applets.onall import Onall
+from ssi.node.daemon.applets.onnode import Onnode
+from ssi.node.daemon.applets.process import ProcessApplets
+from ssi.node.daemon.applets.query import Query
+from ssi.node.daemon.applets.registers import RegisterApplet
+from ssi.node.daemon.applets.saved import SavedApplets
+from ssi.node.daemon.applets.services import ServiceApplet
+from ssi.node.daemon.applets.spawndaemon import KeepaliveApplets
+from ssi.node.daemon.boot import Boot
+from ssi.node.daemon.leave import leave
+from ssi.node.daemon.shared import Shared
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.lineages import Lineages
+from ssi.node.services.address.service import ClusterAddress
+from ssi.node.services.feed.feed import Feed
+from ssi.node.services.init.services import InitServices
+from ssi.node.services.init.shutdown import ShutdownDriver
+from ssi.node.services.leveller.service import Leveller
+from ssi.node.services.procfs.control import Control
+from ssi.node.services.procfs.service import Proc
+from ssi.node.userland import nodefiles
+from ssi.node.userland.command import forget_orphans
+from ssi.node.userland.commands import Commands
+from ssi.node.userland.console import Console
+from ssi.node.userland.launcher import Launcher
+from ssi.node.userland.local import LocalServer
+from ssi.node.userland.logs import daemonlogs, kernellog
+from ssi.node.userland.logs.hostlog import HostLog
+from ssi.node.userland.logs.rootlog import RootLog
+from ssi.node.userland.root import Disk
+from ssi.node.userland.runner import Runner
+from ssi.node.userland.streamline import StreamLine
+
+KNOWN_S = 10.0
+"""How long a calling program waits for the cluster's state after a start of ssid."""
+
+
+def _choose_disk(settings: Settings, cluster: Cluster, host: HostLine) -> Disk:
+    if settings.root != MIRROR:
+        return Disk(settings.root)
+    from ssi.node.services.mirror.service import MirroredDisk  # noqa: PLC0415 - most nodes need not load it
+
+    return MirroredDisk(settings, cluster, host)
+
+
+async def run(  # noqa: PLR0915 - only wiring
+    settings: Settings, log: NodeLog, corosync_fd: int, listener: socket.socket, *,
+    restarted: bool,
+) -> None:  # fmt: skip
+    """Run the node of `settings` until it is switched off."""
+    host = HostLine(await open_line(settings.line))
+    boot_id = BOOT_ID.read_text().strip()
+    host.send(Hello(settings.node, restarted, boot_id))
+    rootlog = RootLog(begin=not restarted)
+    log.open([HostLog(host), rootlog])
+    async with health.logging_end(host), asyncio.TaskGroup() as group:
+        members = Members(settings.node, host, corosync_fd)
+        # Without corosync this node is not a member.
+        members.on_gone = lambda: give_up(host, "corosync has ended")
+        cluster = Cluster(settings.node, boot_id, members, host)
+        disk = _choose_disk(settings, cluster, host)
+        boot = Boot(settings, host, members, cluster, disk, group, restarted=restarted)
+        launcher = Launcher(settings.node)
+        if settings.is_virtual:
+            Commands(StreamLine(settings.streams, host), launcher, group)
+        else:
+            group.create_task(asyncio.to_thread(features.log_missing))
+        Console(settings.console, host)
+        ics = Ics(settings.node, settings.cluster, boot_id)
+        host.on(Key, lambda message: ics.set_key(message.key))
+        cluster.on_change.append(lambda _, now: ics.set_members(now.view))
+        space = ProcessSpace(settings, cluster, ics, launcher)
+        shared = Shared(cluster, ics, launcher, space)
+        proc = Proc(
+            cluster, ics, launcher, space.locator, Control(space.departures, space.obstacles)
+        )
+        lineages = Lineages(cluster, space.rpc, space.locator, ics)
+        init = InitServices(cluster, launcher, settings.console, lineages)
+        Runner(launcher).register(ics)
+        leveller = Leveller(cluster, ics, space)
+        address = ClusterAddress(
+            settings, cluster, ics, host, leveller.loads.list_all, space.connections
+        )
+        local = LocalServer(listener, prepare=lambda: cluster.wait_known(timeout_s=KNOWN_S))
+        for applets in (
+            Query(settings.cluster, cluster, settings.addresses), Api(settings.cluster, cluster),
+            InitApplets(cluster), RegisterApplet(cluster), ServiceApplet(cluster, lineages),
+            KeepaliveApplets(cluster, space.foreign),
+            Onall(ics, cluster), ProcessApplets(space.foreign, space.locator, launcher),
+            Onnode(cluster, ics, space, leveller), Fastnode(leveller.loads),
+            Loadlevel(cluster, leveller),
+            Migrate(space.departures, space.obstacles, space.members, space.pinning),
+            Feed(settings.interface, cluster, ics, space),
+            SavedApplets(space.saves, space.restarts),
+        ):  # fmt: skip
+            applets.register(local)
+
+        async def open_node() -> None:
+            async with asyncio.TaskGroup() as services:
+                if await boot.run(lambda: space.open(services)):
+                    for service in (
+                        forget_orphans(launcher), auto_restart("the root's log", rootlog.run),
+                        auto_restart("tidying", partial(nodefiles.tidy, cluster)),
+                        proc.run(), shared.run(), auto_restart("the leveller", leveller.run),
+                        auto_restart("the cluster address", address.run),
+                    ):  # fmt: skip
+                        services.create_task(service)
+                    group.create_task(init.run())
+
+        async def leave_node(how: str) -> None:
+            await leveller.empty()
+            members.on_gone = lambda: None
+            # First: the script that ends a service needs /proc.
+            await init.close()
+            opening.cancel()
+            if await leave(host, how, disk) and settings.is_virtual:
+                power_off()  # a machine's warden first notifies the other machines
+
+        for service in (
+            auto_restart("the daemons' log", partial(daemonlogs.follow, log, at_end=restarted)),
+            kernellog.follow(log, at_end=restarted), health.beat(host),
+            watchdog.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
+            ics.run(), auto_restart("the clock", Clocks(cluster, ics).run), local.run(), disk.run(),
+            heap.trim(),
+        ):  # fmt: skip
+            group.create_task(service)
+        opening = group.create_task(open_node())
+        group.create_task(ShutdownDriver(cluster, init.executor, host, leave_node).run())

@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One node leaves in order: users first, then the root, the locks, the ring."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import signal
+import time
+
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import Going, PhaseReached, Trouble
+from ssi.node.base.hostline import HostLine
+from ssi.node.base.processes import find_process, list_exiting, list_userland
+from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import wait_until
+from ssi.node.cluster import dlm
+from ssi.node.objects.ipc import device as segments
+from ssi.node.porter import program
+from ssi.node.userland import root
+
+logger = logging.getLogger(__name__)
+
+USERS_S = 3.0
+STEP_S = 5.0
+UNMOUNT_S = 20.0
+"""A busy node needs seconds to write its data and to give back its locks."""
+AGAIN_S = 0.5
+
+PAGES = "ssi-pages"
+"""The process that keeps a moved process's memory until all pages are fetched
+(native/criu/preload.c)."""
+PAGES_S = 8.0
+"""Within the host's deadline. A process that has not fetched its memory by then dies."""
+
+
+def _signal(pids: list[int], number: int) -> None:
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+def _kill_porter() -> bool:
+    """Kill the porter, if there is one: the porter runs from the root. Its children die too."""
+    pid = find_process(program.PROGRAM.name)
+    _signal([pid] if pid else [], signal.SIGKILL)
+    return bool(pid)
+
+
+def _has_pages() -> bool:
+    """Return whether this node has memory that moved processes still need."""
+    for pid in list_userland():
+        with contextlib.suppress(OSError):
+            if read_record(f"/proc/{pid}/comm") == f"{PAGES}\n":
+                return True
+    return False
+
+
+def _list_users() -> list[int]:
+    """Return the processes that may use the root. An exiting process needs the porter."""
+    return [*list_userland(), *list_exiting()]
+
+
+def _kill_users() -> bool:
+    """Kill the userland's processes, which may have forked meanwhile; False if none is left."""
+    pids = _list_users()
+    _signal(pids, signal.SIGKILL)
+    return bool(pids)
+
+
+async def end_userland() -> None:
+    """End every process of the userland: SIGTERM and SIGHUP, then SIGKILL."""
+    pids = _list_users()
+    _signal(pids, signal.SIGTERM)
+    _signal(pids, signal.SIGHUP)  # interactive shells ignore SIGTERM
+    _signal(pids, signal.SIGCONT)
+    if not await wait_until(lambda: not _list_users(), timeout_s=USERS_S):
+        logger.warning("killing %s", _list_users())
+        await wait_until(lambda: not _kill_users(), timeout_s=STEP_S)
+
+
+async def _give_up_root() -> bool:
+    """Unmount the root, whose last users may still be ending; False if the time is up."""
+    until_s = time.monotonic() + UNMOUNT_S
+    while True:
+        failure = ""
+        _kill_users()
+        try:
+            await root.leave_root()
+        except SsiError as error:
+            failure = str(error)
+        if await root.wait_unmounted(timeout_s=AGAIN_S):
+            return await dlm.wait_gone(timeout_s=UNMOUNT_S)
+        if time.monotonic() > until_s:
+            logger.warning("%s; processes left: %s", failure or "still mounted", _list_users())
+            return False
+
+
+async def leave(host: HostLine, how: str, disk: root.Disk) -> bool:
+    """Leave the cluster in order; return whether that worked. The host has a deadline of its own.
+
+    `how` is the whole cluster's action (state.init.How): for a reboot, the host switches the
+    virtual nodes on again when all have left.
+    """
+    host.send(Going(how))
+    host.send(PhaseReached("leaving"))
+    await wait_until(lambda: not _has_pages(), timeout_s=PAGES_S)
+    await end_userland()
+    await wait_until(lambda: not _kill_porter(), timeout_s=STEP_S)
+    segments.remove_all()
+    if not await _give_up_root():
+        # Leaving the ring with a lockspace would have us fenced; the host's deadline decides.
+        host.send(Trouble("the root is still in use"))
+        return False
+    await disk.close()
+    if pid := find_process("dlm_controld"):
+        _signal([pid], signal.SIGTERM)
+        await wait_until(lambda: not find_process("dlm_controld"), timeout_s=STEP_S)
+    if find_process("corosync"):
+        with contextlib.suppress(SsiError):
+            await root.run("corosync-cfgtool", "-H")
+        await wait_until(lambda: not find_process("corosync"), timeout_s=STEP_S)
+    host.send(PhaseReached("left"))
+    return True

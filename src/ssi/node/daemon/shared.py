@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's services for cluster-wide objects other than processes."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ssi.node.base import features
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.objects import sleepers
+from ssi.node.objects.devfs.service import Devices
+from ssi.node.objects.fifo.service import Fifos
+from ssi.node.objects.futexes import Futexes
+from ssi.node.objects.ipc.service import Ipc
+from ssi.node.objects.notices import Notices
+from ssi.node.objects.programs import Programs
+from ssi.node.objects.queues.service import Queues
+from ssi.node.objects.syncs import Syncs
+from ssi.node.objects.unix.service import UnixSockets
+from ssi.node.porter.takeover import Taking
+from ssi.node.userland.launcher import Launcher
+
+
+class Shared:
+    """All services for cluster-wide objects."""
+
+    def __init__(self, cluster: Cluster, ics: Ics, launcher: Launcher, space: ProcessSpace) -> None:
+        devices = Devices(
+            ics, launcher, space.rpc, space.device, space.locator.stand_ins.devices_shown
+        )
+        Programs(space.rpc, ics, space.device)
+        Syncs(space.rpc, ics, space.foreign.judges)
+        UnixSockets(cluster, ics, space.porter, space.rpc, space.device)
+        taking = Taking(cluster, space.porter)
+        fifos = Fifos(cluster, ics, space.porter, space.rpc, space.device)
+        self._parts = [taking.run, fifos.run, devices.run]
+        if features.FUTEXES:
+            self._parts.append(Futexes(space.rpc, ics, launcher).run)
+        else:
+            self._parts.append(sleepers.run)
+        if features.NOTICES:
+            self._parts.append(Notices(cluster, space.rpc, ics).run)
+        if features.IPC:
+            ipc = Ipc(cluster, ics, space.rpc, space.porter, taking, space.foreign, space.listener)
+            self._parts.append(ipc.run)
+        queues = Queues(cluster, ics, launcher, space.porter, space.rpc, space.device, taking)
+        self._parts.append(queues.run)
+
+    async def run(self) -> None:
+        """Run all services, once the root is mounted, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            for part in self._parts:
+                group.create_task(part())

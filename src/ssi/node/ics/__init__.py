@@ -1,2 +1,0 @@
-# SPDX-License-Identifier: GPL-2.0-or-later
-"""Internode communication: how the nodes' daemons ask each other (docs/protocol.md)."""

@@ -1,0 +1,326 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Processes that were saved and go on: restored as a child of `restart`, with its terminal.
+
+`restart` makes a child with the process's PID, which becomes CRIU, which becomes the process. ssid
+trusts nothing: the file must be signed, and the caller must have the rights that the file gives.
+When the process is restored and held, ssid compares its rights and files with the saved state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import enum
+import errno
+import logging
+import math
+import os
+import platform
+import resource
+import secrets
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from pathlib import Path
+
+from ssi.common.errors import NodeLost
+from ssi.node.base.caller import Caller, read_caller
+from ssi.node.base.exits import read_zombie
+from ssi.node.base.pids import any_pid, origin_of
+from ssi.node.base.processes import read_status
+from ssi.node.base.smallfiles import read_record
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.migration.checkpoint import saved as files
+from ssi.node.migration.checkpoint.losses import is_terminal
+from ssi.node.migration.checkpoint.saved import Saved, Source
+from ssi.node.migration.checkpoint.saves import has_rights, read_cpu
+from ssi.node.migration.criu import criu, rewrite
+from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict, make_criu
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.criu.images import edit
+from ssi.node.migration.criu.rewrite import NAME, REGULAR, SIZE, FileType
+from ssi.node.migration.criu.watched import Watched, wait_first
+from ssi.node.migration.files import belongings
+from ssi.node.migration.files.belongings import Belongings
+from ssi.node.migration.memory import capacity
+from ssi.node.migration.move.arrival import Stage
+from ssi.node.migration.move.stages import Progress
+from ssi.node.process.device import duplicated
+from ssi.node.process.foreign import Foreign
+from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.jobcontrol import parent_of
+from ssi.node.process.lifecycle import body as life
+from ssi.node.process.lifecycle.body import Body
+from ssi.node.process.location import Locator
+from ssi.node.process.messages import HoldGhost
+
+logger = logging.getLogger(__name__)
+
+READY_S = 120.0
+ENDED_S = 3.0
+AGAIN_S = 0.1
+LIMITS = 16
+STANDARD = 3
+
+Start = Callable[[int, str], Awaitable[int]]
+"""Has `restart` make a child with a PID, to become the process of a move; returns an errno."""
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class _Restart(Progress):
+    """One process that is to go on here."""
+
+    saved: Saved
+    caller: Caller
+    """The `restart` command, which is to be the parent of the process."""
+    directory: Path
+    body: Body | None = None
+    """Set for a process whose PID belongs to another node."""
+    stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
+
+    @property
+    def pid(self) -> int:
+        return self.saved.pid
+
+    async def on_question(self, question: Question, number: int, asker: int) -> Answer:
+        """Answer homecoming, and CRIU's plugin."""
+        terminals = dict(self.saved.terminals)
+        if question == Question.FILE and number in terminals:
+            return Answer(Verdict.CONTINUE, await asyncio.to_thread(self._open, terminals[number]))
+        if question == Question.HOME and asker == self.pid and parent_of(asker) == self.caller.pid:
+            return make_criu(criu.restore(self.directory.name, self.pid), self.directory)
+        if question == Question.CRIU:
+            return Answer(Verdict.CONTINUE)
+        if question == Question.READY:
+            self.reach(Stage.READY)
+            await self.wait(Stage.CONTINUES)
+            return Answer(Verdict.CONTINUE if self.stage == Stage.CONTINUES else Verdict.KILL)
+        return Answer(Verdict.REFUSED)
+
+    def _open(self, fd: int) -> int:
+        """Return a descriptor of `restart` to replace a descriptor that was a terminal."""
+        if fd >= STANDARD:
+            fd = next((one for one in range(STANDARD) if is_terminal(self.caller.pid, one)), 0)
+        with duplicated(self.caller.pid, fd) as mine:
+            return os.dup(mine)
+
+
+class FindOccupant(Inquiry, kind="holder"):
+    """Return the name of the process that has a PID."""
+
+
+class Restarts:
+    def __init__(
+        self, foreign: Foreign, rpc: Rpc, locator: Locator, barrier: Barrier, ics: Ics
+    ) -> None:
+        self._foreign = foreign
+        self._rpc = rpc
+        self._locator = locator
+        self._barrier = barrier
+        ics.serve(FindOccupant.answered_by(foreign.pass_on(self._answer_occupant)))
+
+    async def restart(self, source: Source, caller: Caller, start: Start) -> None:
+        """Restart a saved process; raises SsiError with the reason for a failure."""
+        saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
+        check_rights(saved, caller)
+        check_machine(saved)
+        await self._check_free(saved)
+        await criu.learn_kernel()
+        capacity.check(saved.pages)
+        try:
+            async with capacity.directory(secrets.token_hex(16)) as directory:
+                restart = _Restart(saved, caller, directory)
+                await files.receive_images(source, saved, directory)
+                await asyncio.to_thread(_fit, restart)
+                await self._restore(restart, start)
+        except ProcessLookupError as error:
+            raise CannotMove("the process ended during its restore") from error
+
+    # -- the PID ---------------------------------------------------------------------------------
+
+    async def _check_free(self, saved: Saved) -> None:
+        """Raise CannotMove, naming the occupant, if the PID of the process or a thread is taken."""
+        for pid in dict.fromkeys((saved.pid, *saved.threads)):
+            if pid == saved.pid or Path(f"/proc/{pid}").exists():
+                await self._check_pid(pid)
+
+    async def _check_pid(self, pid: int) -> None:
+        reply = await self._foreign.ask_where(FindOccupant(pid))
+        if reply.error != errno.ESRCH:
+            whose, node = reply.text, reply.node
+            raise CannotMove(f"PID {pid} is taken, by {whose!r} on node{node}", number=errno.EEXIST)
+
+    async def _while_taken(self, pid: int) -> AsyncIterator[None]:
+        """Yield while a process that just ended may have the PID; raises CannotMove if in use.
+
+        The PID stays taken until the parent has waited; `checkpoint -k` and a kill return earlier.
+        """
+        until = time.monotonic() + ENDED_S
+        yield
+        while time.monotonic() < until:
+            await asyncio.sleep(AGAIN_S)
+            await self._check_pid(pid)
+            yield
+
+    async def _answer_occupant(self, request: FindOccupant) -> Reply:
+        with contextlib.suppress(OSError):
+            if read_zombie(request.pid) is None:
+                return Reply(text=read_record(f"/proc/{request.pid}/comm").rstrip("\n"))
+        return NOBODY
+
+    # -- restoring -------------------------------------------------------------------------------
+
+    @contextlib.contextmanager
+    def _expecting(self, restart: _Restart) -> Iterator[None]:
+        """Make the process known to the rest of ssid, and answer the plugin."""
+        if origin_of(restart.pid) != self._locator.node:
+            bodies = self._locator.bodies
+            new = bodies.make(secrets.token_hex(8), 0, life.Phase.ARRIVING)
+            restart.body = bodies.add(life.on_start(new, restart.pid))
+        self._locator.arriving.add(restart.pid)
+        self._barrier.moves[restart.directory.name] = restart.on_question
+        try:
+            yield
+        finally:
+            del self._barrier.moves[restart.directory.name]
+            self._locator.arriving.discard(restart.pid)
+
+    async def _restore(self, restart: _Restart, start: Start) -> None:
+        with self._expecting(restart):
+            try:
+                await self._locator.notify_move(restart.pid)
+                # The threads may have PIDs of any node.
+                with any_pid(self._locator.node, rewrite.find_highest(restart.directory)):
+                    await self._start(restart, start)
+                    await self._check_held(restart)
+                await self._begin(restart)
+            except BaseException:
+                restart.reach(Stage.ENDS)
+                if restart.body:
+                    self._locator.bodies.apply(restart.body, life.on_drop)
+                raise
+            restart.reach(Stage.CONTINUES)
+
+    async def _start(self, restart: _Restart, start: Start) -> None:
+        """Create and restore the process; raises CannotMove unless the process ends up held."""
+        failure = errno.EEXIST
+        async for _ in self._while_taken(restart.pid):
+            failure = await start(restart.pid, restart.directory.name)
+            if failure != errno.EEXIST:
+                break
+        if failure:
+            _raise_failure(restart.pid, failure)
+        child = Watched(restart.pid)
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(READY_S):
+                    await wait_first([child.ended.wait(), restart.wait(Stage.READY)])
+            if restart.stage < Stage.READY:
+                child.kill()
+                raise CannotMove(criu.read_errors(restart.directory))
+        finally:
+            child.close()
+
+    async def _check_held(self, restart: _Restart) -> None:
+        """Raise CannotMove unless the held process has only permitted rights and files."""
+        check_process(restart.pid, restart.caller)
+        if restart.caller.uids[1]:
+            lower_limits(restart.pid, restart.caller.pid)
+        now = await asyncio.to_thread(Belongings.read, restart.pid)
+        found = rewrite.list_files(restart.directory)
+        others = {fd for fd, (_, kind) in found.items() if kind == FileType.EXTERNAL}
+        restart.saved.belongings.check_restored(now, others)
+
+    async def _begin(self, restart: _Restart) -> None:
+        """Reserve a foreign PID on its home before the process runs."""
+        body = restart.body
+        if body is None:
+            return
+        home = origin_of(restart.pid)
+        request = HoldGhost(body.id, restart.pid, read_caller(restart.pid).uids[0])
+        # A home that is down asks after its return.
+        with contextlib.suppress(NodeLost):
+            async for _ in self._while_taken(restart.pid):
+                if await self._rpc.ask(home, request):
+                    self._locator.bodies.apply(body, life.on_home, home)
+                    break
+            else:
+                raise CannotMove(f"PID {restart.pid} is taken on node{home}", number=errno.EEXIST)
+        self._locator.bodies.begin(body)
+        self._locator.bodies.apply(body, life.on_orphan)
+
+
+def _raise_failure(pid: int, failure: int) -> None:
+    reasons = {
+        # For example by a group or a session whose leader has ended.
+        errno.EEXIST: f"PID {pid} is in use on this node",
+        errno.EPERM: "the caller may get no new privileges here, which `restart` needs",
+    }
+    other = f"no process {pid} can be made: {os.strerror(failure)}"
+    raise CannotMove(reasons.get(failure, other), number=failure)
+
+
+def check_rights(saved: Saved, caller: Caller) -> None:
+    """Raise CannotMove if `caller` may not have the user and groups of the saved process."""
+    if not caller.uids[1]:
+        return
+    user = caller.uids[1]
+    if set(saved.uids) != {user}:
+        whose = next((uid for uid in saved.uids if uid != user), 0)
+        raise CannotMove(f"the file holds a process of user {whose}, not yours", number=errno.EPERM)
+    if strangers := {*saved.gids, *saved.groups} - {caller.gids[1], *caller.groups}:
+        raise CannotMove(
+            f"the process is in group {min(strangers)}, and you are not", number=errno.EPERM
+        )
+
+
+def check_process(pid: int, caller: Caller) -> None:
+    """Raise CannotMove if a process that is held has rights that `caller` has not."""
+    if not caller.uids[1]:
+        return
+    fields = read_status(pid)
+    users = {int(word) for word in fields["Uid"]}
+    groups = {int(word) for name in ("Gid", "Groups") for word in fields[name]}
+    theirs = {caller.gids[1], *caller.groups}
+    if users != {caller.uids[1]} or not groups <= theirs or has_rights(fields):
+        raise CannotMove("the process has rights that you have not", number=errno.EPERM)
+
+
+def lower_limits(pid: int, parent: int) -> None:
+    """Lower the limits of a held process to the limits of `parent`; raises OSError."""
+    for number in range(LIMITS):
+        most = resource.prlimit(parent, number)[1]
+        own = resource.prlimit(pid, number)
+        lowered = tuple(min(value, most, key=_as_limit) for value in own)
+        if lowered != own:
+            resource.prlimit(pid, number, (lowered[0], lowered[1]))
+    nice = os.getpriority(os.PRIO_PROCESS, parent)
+    if os.getpriority(os.PRIO_PROCESS, pid) < nice:
+        os.setpriority(os.PRIO_PROCESS, pid, nice)
+
+
+def _as_limit(value: int) -> float:
+    return math.inf if value == resource.RLIM_INFINITY else value
+
+
+def check_machine(saved: Saved) -> None:
+    """Raise CannotMove if the saved process may use features that this CPU lacks."""
+    if missing := set(saved.processor) - set(read_cpu()):
+        words = " ".join(sorted(missing)[:5])
+        raise CannotMove(f"this CPU lacks features that node{saved.node} had: {words}")
+    if saved.kernel != platform.release():
+        logger.info("a process of kernel %s, and this is %s", saved.kernel, platform.release())
+
+
+def _fit(restart: _Restart) -> None:
+    """Adapt the images to the caller of `restart`; raises CannotMove."""
+    sizes = belongings.find_sizes(restart.saved.belongings)
+    for entry in edit(restart.directory, "files.img"):
+        for file in entry.inner(REGULAR):
+            # CRIU accepts only the recorded size, and the file may have grown since.
+            if file.has(SIZE) and (size := sizes.get(os.fsdecode(file.text(NAME)))) is not None:
+                file.set(SIZE, size)
+    for process in edit(restart.directory, "pstree.img"):
+        rewrite.join(process, os.getpgid(restart.caller.pid), os.getsid(restart.caller.pid))
+    rewrite.set_clocks(restart.directory, restart.saved.clocks)

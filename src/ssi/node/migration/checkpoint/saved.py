@@ -1,0 +1,193 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The file of a saved process: two header lines, a line with their signature, and the images.
+
+    SSI checkpoint 1
+    {"pid": ..., ...}
+    HMAC-SHA256 of both lines, by a key that only root can read
+    the images, one behind the other, in the order of the second line
+
+The second line has size and digest of each image. So a cluster refuses a file of any other origin
+at the third line: a forged image could have CRIU, which is root, do anything.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+import hmac
+import os
+import secrets
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.wire import Natural
+from ssi.node.base.caller import Pid, Uid
+from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.files.belongings import Belongings
+from ssi.node.userland.root import SYSROOT
+
+MAGIC = b"SSI checkpoint 1\n"
+KEY = SYSROOT / "var/lib/ssi/checkpoint.key"
+KEY_BYTES = 32
+MAX_HEADER = 4 * 2**20
+PIECE = 2**20
+
+_SIGNED = 64
+
+
+class BadFile(SsiError):
+    """The file was not written by this cluster, or is incomplete."""
+
+    code = "bad-file"
+    exit_status = 1
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Image:
+    name: str
+    size: Natural
+    digest: str
+
+    def __post_init__(self) -> None:
+        if "/" in self.name or not self.name.endswith(".img"):
+            raise ProtocolError(f"an image called {self.name!r:.60}")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Saved:
+    """A file's description of its process."""
+
+    pid: Pid
+    threads: Sequence[Pid]
+    argv: Sequence[str]
+    uids: Sequence[Uid]
+    gids: Sequence[Uid]
+    groups: Sequence[Uid]
+    node: Natural
+    """The node on which the process ran."""
+    time: Natural
+    """When the process was saved, in seconds."""
+    kernel: str
+    processor: Sequence[str]
+    """The feature flags of that node's CPU."""
+    pages: Natural
+    clocks: Clocks
+    terminals: Sequence[tuple[Natural, Natural]]
+    """File entries of the images that were terminals, and the descriptor that each is."""
+    belongings: Belongings
+    images: Sequence[Image] = ()
+
+
+def read_key(path: Path = KEY) -> bytes:
+    """Return the signing key of all nodes, creating the key at first use; raises OSError."""
+    with contextlib.suppress(FileNotFoundError):
+        return _check_key(path.read_bytes())
+    path.parent.mkdir(mode=0o755, exist_ok=True)
+    fresh = path.with_suffix(f".{secrets.token_hex(8)}")
+    fd = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    with os.fdopen(fd, "wb") as file:
+        file.write(secrets.token_bytes(KEY_BYTES))
+        file.flush()
+        os.fsync(fd)
+    try:
+        # Two nodes may create a key at the same time: the first key counts.
+        with contextlib.suppress(FileExistsError):
+            os.link(fresh, path)
+    finally:
+        fresh.unlink()
+    return _check_key(path.read_bytes())
+
+
+def _check_key(key: bytes) -> bytes:
+    if len(key) != KEY_BYTES:
+        raise BadFile(f"/{KEY.relative_to(SYSROOT)} has {len(key)} bytes instead of {KEY_BYTES}")
+    return key
+
+
+def _sign(key: bytes, lines: bytes) -> bytes:
+    return hmac.digest(key, lines, "sha256").hex().encode()
+
+
+def digest_images(directory: Path) -> list[Image]:
+    """Return name, size and digest of each image in a directory; raises OSError."""
+    found = []
+    for path in sorted(directory.glob("*.img")):
+        with path.open("rb") as file:
+            digest = hashlib.file_digest(file, "sha256").hexdigest()
+        found.append(Image(path.name, path.stat().st_size, digest))
+    return found
+
+
+def render_head(saved: Saved, key: bytes) -> bytes:
+    """Return the signed header of the file; raises BadFile if the header would be too long."""
+    lines = MAGIC + wire.encode(saved)
+    if len(lines) > MAX_HEADER:
+        raise BadFile("the process has more files and mappings than can be written down")
+    return lines + _sign(key, lines) + b"\n"
+
+
+Read = Callable[[], Awaitable[bytes]]
+
+
+class Source:
+    """Bytes that come in pieces, none at the end."""
+
+    def __init__(self, read: Read) -> None:
+        self._read = read
+        self._rest = b""
+
+    async def take(self, most: int) -> bytes:
+        """Return some of the next bytes; none at the end."""
+        if not self._rest:
+            self._rest = await self._read()
+        data, self._rest = self._rest[:most], self._rest[most:]
+        return data
+
+    async def take_line(self, most: int) -> bytes:
+        """Return a line, or the available bytes if no newline comes."""
+        line = bytearray()
+        while len(line) < most:
+            data = await self.take(most - len(line))
+            end = data.find(b"\n") + 1
+            if not data or end:
+                line += data[:end] if end else data
+                self._rest = data[end:] + self._rest if end else self._rest
+                break
+            line += data
+        return bytes(line)
+
+
+async def receive_head(source: Source, key: bytes) -> Saved:
+    """Return the header of a file that this cluster has signed; raises BadFile."""
+    if await source.take_line(len(MAGIC)) != MAGIC:
+        raise BadFile(
+            "the file is no process that was saved by `checkpoint`, or is of another version"
+        )
+    line = await source.take_line(MAX_HEADER)
+    signed = await source.take_line(_SIGNED + 1)
+    if not hmac.compare_digest(signed, _sign(key, MAGIC + line) + b"\n"):
+        raise BadFile(
+            "the file was not written by this cluster, or is not whole, or has been changed"
+        )
+    return wire.load(Saved, wire.decode(line))
+
+
+async def receive_images(source: Source, saved: Saved, directory: Path) -> None:
+    """Write the images of a file into a directory; raises BadFile, OSError."""
+    for image in saved.images:
+        digest, left = hashlib.sha256(), image.size
+        with (directory / image.name).open("xb", buffering=0) as file:
+            while left:
+                data = await source.take(min(left, PIECE))
+                if not data:
+                    raise BadFile("the file is not whole: its end is missing")
+                digest.update(data)
+                file.write(data)
+                left -= len(data)
+        if not hmac.compare_digest(digest.hexdigest(), image.digest):
+            raise BadFile("the file has been changed since it was written")
+    if await source.take(1):
+        raise BadFile("something was added to the file")

@@ -1,0 +1,164 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The socket on which CRIU's plugin waits for ssid's answers (native/criu/plugin.c).
+
+The plugin repeats a question that the previous ssid has not answered, so each question may come
+twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import enum
+import logging
+import os
+import socket
+import struct
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from pathlib import Path
+
+from ssi.common.errors import ProtocolError
+from ssi.node.base.accepting import accept, attend
+from ssi.node.base.peer import read_peer
+from ssi.node.base.waiting import close_by_thread
+from ssi.node.process.waking import PROGRAM
+from ssi.node.userland.launcher import Program
+
+logger = logging.getLogger(__name__)
+
+SOCKET = Path("/run/ssi/public/move.sock")
+BACKLOG = 64
+LONGEST_ANSWER = 4096
+"""MOVE_MAX in native/criu/move.h."""
+
+_REQUEST = struct.Struct("=Ii32s")
+_ANSWER = struct.Struct("=III")
+
+
+class Question(enum.IntEnum):
+    """A question of the plugin."""
+
+    DUMPED = 1
+    FILE = 2
+    READY = 3
+    DONE = 4
+    HOME = 5
+    HELD = 6
+    CRIU = 7
+    LOCK = 8
+    BEGIN = 9
+    BACK = 10
+    KEPT = 11
+    FROZEN = 12
+
+
+class Verdict(enum.IntEnum):
+    """An instruction of ssid to the plugin."""
+
+    CONTINUE = 1
+    KILL = 2
+    GHOST = 3
+    REFUSED = 4
+    HOLD = 5
+    STAND_IN = 6
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Answer:
+    """The answer to one question."""
+
+    verdict: Verdict
+    fd: int = -1
+    """A descriptor of ssid's, which the barrier closes after sending."""
+    argv: Sequence[str] = ()
+    variables: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """Arguments and environment of the program that the process is to execute."""
+
+    def pack(self) -> bytes:
+        words = [*self.argv, *(f"{name}={value}" for name, value in self.variables.items())]
+        packed = b"".join(os.fsencode(word) + b"\0" for word in words)
+        return _ANSWER.pack(self.verdict, len(words), len(self.variables)) + packed
+
+
+def make_criu(program: Program, directory: Path) -> Answer:
+    """Return the answer that turns a process into CRIU for these images (homecoming.c)."""
+    images = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    return Answer(Verdict.CONTINUE, images, program.argv, program.environment)
+
+
+def make_ghost(node: int, kept: Collection[int], pending: Collection[int] = ()) -> Answer:
+    """Return the answer that turns a process into the ghost of a body on `node`.
+
+    The ghost keeps the `kept` descriptors, and drops the `pending` signals, which the body has now.
+    """
+    lists = ";".join(",".join(map(str, numbers)) for numbers in (sorted(kept), pending))
+    argv = [Path(PROGRAM).name, str(node), "its-command"]
+    return Answer(Verdict.GHOST, argv=argv, variables={"SSI_KEPT": lists})
+
+
+Asked = Callable[[Question, int, int], Awaitable[Answer]]
+"""Answers a question about one move, given the question's number and the caller's PID."""
+
+_UNKNOWN = {
+    Question.DUMPED: Verdict.CONTINUE, Question.HELD: Verdict.CONTINUE,
+    Question.DONE: Verdict.CONTINUE, Question.BEGIN: Verdict.KILL, Question.READY: Verdict.KILL,
+}  # fmt: skip
+"""Verdicts for an unknown move: the process stays on the source. Other questions are refused."""
+
+
+def parse_request(data: bytes) -> tuple[Question, int, str]:
+    """Return question, number and move, or raise ProtocolError."""
+    if len(data) != _REQUEST.size:
+        raise ProtocolError(f"a question of {len(data)} bytes")
+    question, number, move = _REQUEST.unpack(data)
+    try:
+        return Question(question), number, move.rstrip(b"\0").decode("ascii")
+    except ValueError as error:
+        raise ProtocolError(f"question {question} about {move!r}") from error
+
+
+class Barrier:
+    """Passes each question to the handler of its move."""
+
+    def __init__(self, path: Path = SOCKET) -> None:
+        self._path = path
+        self.moves: dict[str, Asked] = {}
+        """The handler of each move that this node knows."""
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        self._path.unlink(missing_ok=True)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK) as server:
+            server.bind(os.fspath(self._path))
+            self._path.chmod(0o600)
+            server.listen(BACKLOG)
+            async with asyncio.TaskGroup() as group:
+                while True:
+                    connection, _ = await accept(server)
+                    attend(group, connection, self._attend(connection))
+
+    async def _attend(self, connection: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        with connection:
+            try:
+                question, number, move = parse_request(await loop.sock_recv(connection, 4096))
+                asked = self.moves.get(move)
+                if asked:
+                    answer = await asked(question, number, read_peer(connection).pid)
+                else:
+                    logger.warning("%s of an unknown move %r", question.name, move)
+                    answer = Answer(_UNKNOWN.get(question, Verdict.REFUSED))
+                await self._send(connection, answer)
+            except (ProtocolError, OSError) as error:
+                logger.warning("a move's plugin: %s", error)
+            except Exception:
+                # The plugin asks again, or its move has ended.
+                logger.exception("a move's plugin")
+
+    async def _send(self, connection: socket.socket, answer: Answer) -> None:
+        fds = [answer.fd] if answer.fd >= 0 else []
+        try:
+            socket.send_fds(connection, [answer.pack()], fds)
+        finally:
+            for fd in fds:
+                await close_by_thread(fd)

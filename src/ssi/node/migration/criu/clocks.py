@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The clocks of a moving process, which run on independently of the nodes' clocks.
+
+CRIU restores a process in a time namespace of its own, and notes the clocks of the dumping node. A
+process that has moved before has other clocks than that node.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+
+from ssi.common.wire import Natural
+from ssi.node.base.smallfiles import read_text
+
+SECOND = 10**9
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Clocks:
+    """The readings of a process's clocks at one moment, in nanoseconds."""
+
+    monotonic: Natural
+    boot: Natural
+    real: Natural
+    """The real time of the cluster."""
+
+    def now(self) -> Clocks:
+        """Return the readings, advanced to the present."""
+        real = time.time_ns()
+        passed = max(0, real - self.real)
+        return Clocks(self.monotonic + passed, self.boot + passed, real)
+
+
+def parse_offsets(text: str) -> tuple[int, int]:
+    """Return by how much monotonic and boot clocks are ahead of the node's: timens_offsets."""
+    found = {"monotonic": 0, "boottime": 0}
+    for line in text.splitlines():
+        name, seconds, nanoseconds = line.split()
+        found[name] = int(seconds) * SECOND + int(nanoseconds)
+    return found["monotonic"], found["boottime"]
+
+
+def read_clocks(pid: int) -> Clocks:
+    """Return the clocks of a process; raises OSError."""
+    monotonic, boot = parse_offsets(read_text(f"/proc/{pid}/timens_offsets"))
+    return Clocks(
+        time.clock_gettime_ns(time.CLOCK_MONOTONIC) + monotonic,
+        time.clock_gettime_ns(time.CLOCK_BOOTTIME) + boot, time.time_ns(),
+    )  # fmt: skip

@@ -1,0 +1,219 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The command lines and environment with which ssid runs CRIU."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import errno
+import os
+import re
+import secrets
+import shutil
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.base.processes import start_process
+from ssi.node.base.smallfiles import replace_file
+from ssi.node.migration.criu.rewrite import find_port
+from ssi.node.porter.program import close_all
+from ssi.node.userland.launcher import Program
+from ssi.node.userland.root import SYSROOT, USERLAND
+
+PROGRAM = "/usr/sbin/criu"
+DIRECTORY = "/usr/lib/ssi/criu"
+PRELOADED = "/usr/lib/ssi/criu.preload.so"
+WITHOUT = "/usr/lib/ssi/criu.without"
+"""Replaces the libraries of unused features (TLS, network locks): CRIU loads in a third of the time
+without these libraries."""
+ENTER = "/run/ssi/enter"
+"""The tool that runs a program in another mount namespace, copied from the root into memory. The
+copy never waits for the root, and starts in a third of nsenter's time."""
+VARIABLE, PLACE, LINE, PAGES = "SSI_MOVE", "SSI_PLACE", "SSI_LINE", "SSI_PAGES"
+FOLLOWING = "following"
+"""Beside the images: pages of which CRIU knows nothing, addresses and numbers of pages in pairs
+(native/criu/preload.c)."""
+
+
+class TransferMode(enum.IntEnum):
+    """How the memory of a process goes."""
+
+    BY_CRIU = 0
+    AT_ONCE = 1
+    """Large mappings go straight from the process's memory, after the pages that CRIU sends."""
+    LATER = 2
+    """Pages go when the pager requests them."""
+
+
+KNOWN = Path("/run/ssi/public/criu.kdat")
+"""CRIU's cached findings about this kernel: probing would take a tenth of a second each time."""
+
+WHOLE = Path("/run/ssi/criu.whole")
+"""This file exists if CRIU does not load without the libraries that WITHOUT replaces."""
+
+_TOP, _TOP_OF_UML = 0x7FFFFFFFF000, 0x7F8000000000
+"""Where a process's addresses end: CRIU knows one answer for all kernels of this machine."""
+
+_ROOTS_PROGRAM = SYSROOT / PROGRAM.lstrip("/")
+_ROOTS_ENTER = SYSROOT / "usr/lib/ssi/enter"
+
+COMMON = (
+    "--shell-job", "--manage-cgroups=ignore", "--libdir", DIRECTORY, "--log-file", "log",
+    "--verbosity=2",
+)  # fmt: skip
+
+OWN_FILES = "/run/ssi/proc/self/fd"
+"""In the kernel's own procfs: the cluster's /proc treats a process that has come home as foreign
+for a second."""
+
+BY_INODE = ".ssi-inode:"
+"""In the images, with a number before a path: the inode that the path must lead to
+(native/criu/unlinked.c)."""
+_BY_INODE = re.compile(rf"{re.escape(BY_INODE)}\d+")
+_NOT_THERE = re.compile(rf"{_BY_INODE.pattern}(.*) on restore: (?:No such file|Stale file handle)")
+_PORT_TAKEN = re.compile(r"Can't bind inet socket \(id (\d+)\): Address already in use")
+
+IMAGES = 3
+"""CRIU's descriptor of the images' directory, which is outside CRIU's mount namespace."""
+
+
+class CannotMove(SsiError):
+    """The process stays where it is."""
+
+    code = "cannot-move"
+    exit_status = 1
+
+    def __init__(self, message: str, *, hint: str | None = None, number: int = errno.EIO) -> None:
+        """`number` is the errno that a writer of /proc/PID/goto receives."""
+        super().__init__(message, hint=hint)
+        self.number = number
+
+
+class Changed(CannotMove):
+    """The process or its surroundings have changed during the move: another try may succeed."""
+
+
+def environment(move: str) -> dict[str, str]:
+    # 130: without hardware breakpoints, which UML has not.
+    return {
+        VARIABLE: move, "LD_PRELOAD": PRELOADED, "CRIU_FAULT": "130",
+        "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
+        **({} if WHOLE.exists() else {"LD_LIBRARY_PATH": WITHOUT}),
+    }  # fmt: skip
+
+
+async def learn_kernel() -> None:
+    """Have CRIU find out about this kernel, once for each CRIU that is installed.
+
+    Raises CannotMove if the root has no CRIU.
+    """
+    try:
+        # By a thread: the root may stand still.
+        installed = await asyncio.to_thread(_ROOTS_PROGRAM.stat)
+    except FileNotFoundError:
+        raise CannotMove(
+            "this root has no CRIU", hint="apt-get install criu (4.1 or newer)",
+            number=errno.EOPNOTSUPP,
+        ) from None  # fmt: skip
+    with contextlib.suppress(FileNotFoundError):
+        if KNOWN.stat().st_mtime > installed.st_ctime:
+            return
+    entered = Path(f"{ENTER}.{secrets.token_hex(4)}")
+    await asyncio.to_thread(shutil.copy, _ROOTS_ENTER, entered)
+    entered.rename(ENTER)
+    # CRIU runs in a mount namespace with a suitable /run and the kernel's own /proc.
+    script = (
+        "mount -t tmpfs none /run && mount -t proc none /proc && "
+        f"{PROGRAM} check >&2; cat /run/criu.kdat"
+    )
+    process = await asyncio.create_subprocess_exec(
+        "nsenter", f"--mount={USERLAND}", "unshare", "--mount", "sh", "-c", script,
+        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
+    )  # fmt: skip
+    known, output = await process.communicate()
+    if not known:
+        lines = output.decode(errors="replace").strip().splitlines() or ["criu check failed"]
+        raise CannotMove(f"this kernel is not fit for CRIU: {lines[-1]}")
+    if "User Mode Linux" in Path("/proc/cpuinfo").read_text():
+        known = known.replace(struct.pack("<Q", _TOP), struct.pack("<Q", _TOP_OF_UML))
+    WHOLE.unlink(missing_ok=True)
+    short = await asyncio.create_subprocess_exec(
+        ENTER, os.fspath(USERLAND), PROGRAM, "--version", env=environment(""),
+        stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.DEVNULL,
+    )  # fmt: skip
+    if await short.wait():
+        # This CRIU was built to resolve all symbols at its start.
+        WHOLE.touch()
+    replace_file(KNOWN, known)
+
+
+def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
+    """Start a dump of `pid` into `directory`; return CRIU's PID, which is to be reaped.
+
+    When CRIU is loaded, the plugin requests the connection for the memory. The plugin also reports
+    the result of the dump.
+    """
+    option = "--lazy-pages" if mode == TransferMode.LATER else "--page-server"
+    fds = [
+        os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC),
+        os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC),
+    ]
+    line = str(fds[-1])
+    variables = {**environment(move), LINE: line}
+    if mode != TransferMode.BY_CRIU:
+        fds.append(os.open(directory / FOLLOWING, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
+        variables[PAGES] = f"{line},{fds[-1]},{pid},{int(mode == TransferMode.LATER)}"
+    try:
+        # Not below the filter: the kernel shows a filter only to a process without a filter.
+        return start_process(
+            [
+                ENTER, f"/proc/{pid}/ns/mnt", PROGRAM, "dump", "--tree", str(pid),
+                "--images-dir", f"{OWN_FILES}/{fds[0]}", "--leave-running", "--network-lock=skip",
+                "--ghost-limit=64M", "--link-remap", "--file-locks", "--tcp-established",
+                option, "--ps-socket", line, *COMMON,
+            ],
+            variables, fds=fds, log_path=os.devnull,
+        )  # fmt: skip
+    finally:
+        close_all(fds)
+
+
+def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
+    """Return the program that becomes process `pid`, given the images' directory.
+
+    With `lazy` a pager fetches the memory later; otherwise the memory is in the images.
+    """
+    argv = [
+        PROGRAM, "restore", "--images-dir", f"{OWN_FILES}/{IMAGES}", "--restore-detached",
+        "--lazy-pages" if lazy else "--auto-dedup", "--file-locks", "--tcp-established", *COMMON,
+    ]  # fmt: skip
+    return Program(argv, {**environment(move), PLACE: str(pid)}, pid=pid)
+
+
+@contextlib.contextmanager
+def opened(directory: Path) -> Iterator[tuple[list[int], list[int]]]:
+    """Yield the descriptors for the CRIU that restores these images, and their numbers in CRIU."""
+    images = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    null = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
+    try:
+        yield [null, null, null, images], [0, 1, 2, IMAGES]
+    finally:
+        close_all([images, null])
+
+
+def read_errors(directory: Path) -> str:
+    """Return the errors of CRIU's log in one line."""
+    try:
+        text = (directory / "log").read_text(errors="replace")
+    except OSError:
+        return "CRIU did not start"
+    errors = re.findall(r"Error \([^)]*\): (.*)", text)
+    if lost := _NOT_THERE.search(text):
+        return f"its file {lost[1]} was renamed or removed during the move"
+    if taken := _PORT_TAKEN.search(text):
+        return f"its port {find_port(directory, int(taken[1]))} is in use there"
+    useful = [_BY_INODE.sub("", line) for line in errors if "FAILED" not in line]
+    return "; ".join(dict.fromkeys(useful)) or "CRIU failed"

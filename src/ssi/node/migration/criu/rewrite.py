@@ -1,0 +1,303 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The images of one process, made fit for another node.
+
+The numbers are of CRIU's images/*.proto.
+"""
+
+from __future__ import annotations
+
+import enum
+import errno
+import itertools
+import os
+import re
+import signal
+import struct
+import time
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+
+from ssi.node.base.smallfiles import write_bytes
+from ssi.node.migration.criu import waits
+from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
+from ssi.node.migration.criu.images import Fields, Image, edit
+
+_TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
+_SECCOMP = 11, 12
+"""Fields of both the task and the thread."""
+_TASK_PENDING, _THREAD_PENDING = 10, 9
+_GENERAL = 2
+_AX, _DI, _ORIGINAL_AX, _IP = 11, 15, 16, 17
+
+FILE_TYPE, FILE_ID, REGULAR, EXTERNAL = 1, 2, 3, 15
+NAME, SIZE = 6, 8
+"""Fields of a regular file."""
+_INET, _PORT = 4, 7
+FD_ID, _FD_TYPE, FD = 1, 3, 4
+
+_PID, _GROUP, _SESSION = 1, 3, 4
+
+_CLD_EXITED, _CLD_KILLED = 1, 2
+_SIGINFO, _SIGINFO_SIZE = struct.Struct("=iii4xiIi"), 128
+
+_RANGE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) ")
+_FLAGS, _WIPED = b"VmFlags:", b" wf"
+_MAPPINGS, _START, _ADVICE = 14, 1, 9
+_WIPE_ON_FORK = 1 << 18
+
+_STANDARD = 3
+
+_NO_CALL = 2**64 - 1
+_CALL_SIZE = 2
+"""Bytes of the instruction that makes a system call."""
+
+
+class FileType(enum.IntEnum):
+    """The types of file entries that need special handling."""
+
+    REGULAR = 1
+    PIPE = 2
+    FIFO = 3
+    UNIX = 5
+    INOTIFY = 8
+    TTY = 11
+    EXTERNAL = 16
+    TIMER = 17
+
+
+_DETAILS: Mapping[int, int] = {
+    FileType.REGULAR: REGULAR, FileType.FIFO: 17, FileType.PIPE: 18, FileType.TTY: 19,
+    FileType.TIMER: 12, FileType.UNIX: 16,
+}  # fmt: skip
+_OWNER: Mapping[int, int] = {
+    FileType.REGULAR: 5, FileType.PIPE: 4, FileType.TTY: 4, FileType.UNIX: 9,
+}  # fmt: skip
+_NOBODY = Fields.of(dict.fromkeys(range(1, 6), 0)).dump()
+"""An empty file owner: no process gets SIGIO."""
+_UNIX_FLAGS, _IS_ANOTHERS = 6, 1
+
+AGAIN = frozenset({
+    0, 1, 7, 16, 17, 18, 19, 20, 23, 34, 35, 43, 44, 45, 46, 47, 61, 65, 69, 70, 128, 202, 220,
+    230, 232, 247, 270, 271, 281, 288, 299, 307, 441,
+})  # fmt: skip
+"""Calls that are begun again: read, write, poll, ioctl, pread64, pwrite64, readv, writev, select,
+pause, nanosleep, accept, sendto, recvfrom, sendmsg, recvmsg, wait4, semop, msgsnd, msgrcv,
+rt_sigtimedwait, futex, semtimedop, clock_nanosleep, epoll_wait, waitid, pselect6, ppoll,
+epoll_pwait, accept4, recvmmsg, sendmmsg, epoll_pwait2.
+
+If a signal has interrupted a call besides the freeze, the signal interrupts the call again
+(native/criu/waits.c)."""
+
+
+SET_AT = "clocks"
+"""A file beside the images: the time at which their clocks were right (native/criu/preload.c)."""
+
+
+def list_files(directory: Path) -> dict[int, tuple[int, int]]:
+    """Return the file entry of each descriptor, and the entry's type."""
+    return {
+        entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE))
+        for path in directory.glob("fdinfo-*.img") for entry in Image(path).entries
+    }  # fmt: skip
+
+
+def find_port(directory: Path, number: int) -> int:
+    """Return the local port of the TCP or UDP socket with this file entry."""
+    entries = Image(directory / "files.img").entries
+    entry = next((one for one in entries if one.number(FILE_ID) == number), Fields())
+    return Fields(entry.text(_INET)).number(_PORT)
+
+
+def list_pending(directory: Path) -> list[int]:
+    """Return the signals pending for the process or its first thread, which move along."""
+    found = []
+    for path in directory.glob("core-*.img"):
+        for core in Image(path).entries:
+            if core.has(_TASK):
+                for part, field in ((_TASK, _TASK_PENDING), (_THREAD, _THREAD_PENDING)):
+                    queue = Fields(Fields(core.text(part)).text(field))
+                    infos = (Fields(entry).text(1) for entry in queue.texts(1))
+                    found += [int.from_bytes(info[:4], "little") for info in infos]
+    return found
+
+
+def add_child_signal(directory: Path, pid: int, uid: int, status: int) -> None:
+    """Queue a SIGCHLD for a child that has ended, unless a SIGCHLD is pending already."""
+    if signal.SIGCHLD in list_pending(directory):
+        return
+    killed = os.WIFSIGNALED(status)
+    code = _CLD_KILLED if killed else _CLD_EXITED
+    ended = os.WTERMSIG(status) if killed else os.WEXITSTATUS(status)
+    info = _SIGINFO.pack(signal.SIGCHLD, 0, code, pid, uid, ended).ljust(_SIGINFO_SIZE, b"\0")
+    for core in edit(directory, "core-*.img"):
+        for task in core.inner(_TASK):
+            pending = Fields(task.text(_TASK_PENDING))
+            pending.append(1, Fields.of({1: info}))
+            task.set(_TASK_PENDING, pending)
+
+
+def find_highest(directory: Path) -> int:
+    """Return the highest PID of the threads in the images."""
+    return max(int(path.stem.removeprefix("core-")) for path in directory.glob("core-*.img"))
+
+
+def make_external(directory: Path, entries: Collection[int]) -> None:
+    """Have the plugin open these file entries, instead of CRIU."""
+    files = Image(directory / "files.img")
+    for entry in files.entries:
+        kind = entry.number(FILE_TYPE)
+        if entry.number(FILE_ID) not in entries or kind == FileType.EXTERNAL:
+            continue
+        details = Fields(entry.text(_DETAILS[kind]))
+        owner = details.text(_OWNER[kind]) if kind in _OWNER else _NOBODY
+        entry.drop(_DETAILS[kind])
+        entry.set(FILE_TYPE, FileType.EXTERNAL)
+        entry.set(EXTERNAL, Fields.of({1: entry.number(FILE_ID), 5: owner}))
+    # Drop the peers to which these sockets were connected.
+    files.entries = [entry for entry in files.entries if not _is_anothers(entry)]
+    files.save()
+    for entry in edit(directory, "fdinfo-*.img"):
+        if entry.number(FD_ID) in entries:
+            entry.set(_FD_TYPE, FileType.EXTERNAL)
+    for name in ("tty-info.img", "tty.img", "tty-data.img"):
+        (directory / name).unlink(missing_ok=True)
+
+
+def copy_entry(entry: Fields, number: int) -> Fields:
+    """Return a file entry of the same file with another number."""
+    fresh = Fields(entry.dump())
+    fresh.set(FILE_ID, number)
+    for field in (REGULAR, EXTERNAL):
+        for details in fresh.inner(field):
+            details.set(1, number)
+    return fresh
+
+
+def _is_anothers(entry: Fields) -> bool:
+    """Return whether a file entry is of a socket that CRIU has only seen from its other end."""
+    details = Fields(entry.text(_DETAILS[FileType.UNIX]))
+    return bool(details.number(_UNIX_FLAGS) & _IS_ANOTHERS)
+
+
+def free_terminals(directory: Path, fds: Collection[int]) -> list[tuple[int, int]]:
+    """Have the plugin open these descriptors, which lead elsewhere when the process is restarted.
+
+    Returns file entries, each with its descriptor. Each standard descriptor gets its own entry: the
+    three may lead to different places next time.
+    """
+    found = list_files(directory)
+    make_external(directory, {found[fd][0] for fd in fds})
+    files = Image(directory / "files.img")
+    by_id = {entry.number(FILE_ID): entry for entry in files.entries}
+    taken: dict[int, int] = {}
+    chosen: dict[int, int] = {}
+    for fd in sorted(fds):
+        entry = found[fd][0]
+        if entry in taken and fd < _STANDARD:
+            fresh = max(by_id) + 1
+            by_id[fresh] = copy_entry(by_id[entry], fresh)
+            files.entries.append(by_id[fresh])
+            entry = chosen[fd] = fresh
+        taken.setdefault(entry, fd)
+    files.save()
+    for one in edit(directory, "fdinfo-*.img"):
+        one.set(FD_ID, chosen.get(one.number(FD), one.number(FD_ID)))
+    return list(taken.items())
+
+
+def free_process(pid: int, directory: Path) -> Clocks:
+    """Make the images of a process that is held here fit for another node; return its clocks."""
+    free_from_node(directory)
+    note_advice(pid, directory)
+    clocks = read_clocks(pid)
+    waits.leave(directory, clocks)
+    return clocks
+
+
+def free_from_node(directory: Path) -> None:
+    """Remove the source's traces from the images: its seccomp filter and its interruptions."""
+    (directory / "seccomp.img").unlink(missing_ok=True)
+    functions = waits.find_functions(directory)
+    for path in directory.glob("core-*.img"):
+        function = functions.get(int(path.stem.removeprefix("core-")), "")
+        for core in edit(directory, path.name):
+            for part in itertools.chain(core.inner(_TASK), core.inner(_THREAD)):
+                part.drop(*_SECCOMP)
+            for info in core.inner(_REGISTERS_X86):
+                for registers in info.inner(_GENERAL):
+                    _begin_again(registers, function)
+    for entry in edit(directory, "files.img"):
+        for timer in entry.inner(_DETAILS[FileType.TIMER]):
+            _tick_at_once(timer)
+
+
+def _tick_at_once(timer: Fields) -> None:
+    """Rearm a repeating timer with an unread tick: CRIU takes such a timer for stopped."""
+    first, interval = (7, 8), (9, 10)
+    if any(map(timer.number, interval)) and not any(map(timer.number, first)):
+        timer.set(first[1], 1)
+
+
+def note_advice(pid: int, directory: Path) -> None:
+    """Mark in the images the mappings that a fork wipes (madvise): CRIU does not.
+
+    Random numbers come from such memory: parent and child would have the same.
+    """
+    wiped = set(_find_wiped(pid))
+    if not wiped:
+        return
+    for memory in edit(directory, f"mm-{pid}.img"):
+        for mapping in memory.inner(_MAPPINGS):
+            if mapping.number(_START) in wiped:
+                mapping.set(_ADVICE, mapping.number(_ADVICE) | _WIPE_ON_FORK)
+
+
+def _find_wiped(pid: int) -> Iterator[int]:
+    start = 0
+    # Line by line: the file has a kilobyte for each mapping.
+    with Path(f"/proc/{pid}/smaps").open("rb") as lines:
+        for line in lines:
+            if found := _RANGE.match(line):
+                start = int(found[1], 16)
+            elif line.startswith(_FLAGS) and _WIPED in line:
+                yield start
+
+
+def set_clocks(directory: Path, clocks: Clocks) -> None:
+    """Make the clocks of the process go on from `clocks`."""
+    waits.arrive(directory, clocks)
+    write_bytes(directory / SET_AT, b"%d" % time.time_ns())
+    for entry in edit(directory, "timens-*.img"):
+        for field, nanoseconds in ((1, clocks.monotonic), (2, clocks.boot)):
+            entry.set(field, Fields.of({1: nanoseconds // SECOND, 2: nanoseconds % SECOND}))
+
+
+def take_place(directory: Path, group: int, session: int) -> None:
+    """Fit the images to the group and session of the task that is to become the process.
+
+    These may differ from the source's, as an orphan gets its own session on another node. CRIU can
+    make the task a leader, but refuses most other differences.
+    """
+    for entry in edit(directory, "pstree.img"):
+        pid = entry.number(_PID)
+        # setsid() fails for a group's leader.
+        if entry.number(_SESSION) != pid or group == pid:
+            join(entry, pid if entry.number(_GROUP) == pid else group, session)
+
+
+def join(entry: Fields, group: int, session: int) -> None:
+    """Set the group and session of a process's entry in pstree.img."""
+    entry.set(_GROUP, group)
+    entry.set(_SESSION, session)
+
+
+def _begin_again(registers: Fields, function: str) -> None:
+    """Have a call begin again that was interrupted in this function of the kernel."""
+    interrupted = registers.number(_AX) == 2**64 - errno.EINTR
+    call = registers.number(_ORIGINAL_AX)
+    if call == waits.RESTARTED:
+        call = waits.find_restarted(function, registers.number(_DI))
+    if interrupted and call in AGAIN:
+        registers.set(_AX, call)
+        registers.set(_IP, registers.number(_IP) - _CALL_SIZE)
+        registers.set(_ORIGINAL_AX, _NO_CALL)

@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The CRIU that holds a process, which may be killed as anything else may."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import enum
+import os
+import select
+import signal
+from collections.abc import Awaitable, Callable, Collection
+
+from ssi.node.base.processes import is_ending, read_stat, start_of
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.process.device import get_descriptor
+
+STILL_S = 120.0
+"""A process that has used no CPU for so long makes no progress. The root may be blocked for a
+while during its recovery by other nodes."""
+
+GHOST = "/usr/bin/onnode"
+_UTIME, _STIME = 11, 12
+"""Places in /proc/PID/stat, behind the name."""
+
+
+class Fate(enum.Enum):
+    """The state of a process after CRIU has let go."""
+
+    RUNS = "runs"
+    GHOST = "ghost"
+    GONE = "gone"
+
+
+class Watched:
+    """A process whose end ssid watches for, whether or not the process is a child of ssid."""
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        self.start_time = 0
+        self.ended = asyncio.Event()
+        self._fd = -1
+        try:
+            self._fd = os.pidfd_open(pid)
+            self.start_time = start_of(pid)
+        except (OSError, ValueError, IndexError):
+            self.close()
+        else:
+            asyncio.get_running_loop().add_reader(self._fd, self.close)
+
+    @classmethod
+    def find(cls, pid: int, start_time: int) -> Watched:
+        """Return a process that an earlier ssid watched; a reused PID counts as ended."""
+        one = cls(pid)
+        if one.start_time != start_time:
+            one.close()
+        return one
+
+    def dump(self) -> tuple[int, int]:
+        """Return the arguments for `find`."""
+        return self.pid, self.start_time
+
+    def close(self) -> None:
+        """Stop watching the process, and mark the process as ended."""
+        if self._fd >= 0:
+            asyncio.get_running_loop().remove_reader(self._fd)
+            os.close(self._fd)
+        self._fd = -1
+        self.ended.set()
+
+    def check(self) -> None:
+        """Raise CriuKilled if the process has ended, even this very moment."""
+        if self._fd < 0 or select.select([self._fd], [], [], 0)[0]:
+            raise CriuKilled
+
+    def take(self, fd: int) -> int:
+        """Return a duplicate of a descriptor of the process; raises OSError."""
+        return get_descriptor(self._fd, fd)
+
+    def kill(self) -> None:
+        if self._fd >= 0:
+            with contextlib.suppress(ProcessLookupError):
+                signal.pidfd_send_signal(self._fd, signal.SIGKILL)
+
+    async def wait_end(self) -> None:
+        """Wait until the process has ended; kill a process that makes no progress."""
+        if not await wait_first([self.ended.wait()], lambda: spent(self.pid)):
+            self.kill()
+            await self.ended.wait()
+
+
+async def wait_first(
+    events: Collection[Awaitable[object]], progress: Callable[[], object] | None = None
+) -> bool:
+    """Wait for one of several events; return False if the value of `progress` stops changing."""
+    tasks = [asyncio.ensure_future(event) for event in events]
+    before: object = None
+    try:
+        while True:
+            done, _ = await asyncio.wait(
+                tasks, timeout=STILL_S, return_when=asyncio.FIRST_COMPLETED
+            )
+            if done:
+                return True
+            now = progress() if progress else object()
+            if now == before:
+                return False
+            before = now
+    finally:
+        for task in tasks:
+            task.cancel()
+            # A caller that needs the result of an event looks at the event itself.
+            task.add_done_callback(lambda task: task.cancelled() or task.exception())
+
+
+def spent(*pids: int) -> int:
+    """Return how much of the CPU processes have used, in ticks."""
+    total = 0
+    for pid in pids:
+        with contextlib.suppress(OSError, IndexError):
+            fields = read_stat(pid)
+            total += int(fields[_UTIME]) + int(fields[_STIME])
+    return total
+
+
+def find_fate(pid: int, start_time: int) -> Fate:
+    """Return the fate of the process with this PID and start time, once CRIU has let go."""
+    try:
+        program = os.readlink(f"/proc/{pid}/exe")
+        if start_of(pid) != start_time:
+            return Fate.GONE
+    except (OSError, ValueError, IndexError):
+        return Fate.GONE
+    if is_ending(pid):
+        return Fate.GONE
+    # The program decides, not the memory: a reader of the memory may have to wait.
+    return Fate.GHOST if program.endswith(GHOST) else Fate.RUNS
+
+
+class CriuKilled(CannotMove):
+    """CRIU has ended without an order from ssid: the process goes on."""
+
+    def __init__(self) -> None:
+        super().__init__("CRIU was killed")

@@ -1,0 +1,234 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The files that a process has open, mapped or runs from, told apart by more than their names.
+
+CRIU, which runs as root, reopens the files of a saved process by name, and the owner of a directory
+could have put another file there meanwhile. So ssid compares the files when the process is restored
+and held. A file's handle (name_to_handle_at) is unique, even when the inode is reused.
+"""
+
+from __future__ import annotations
+
+import bisect
+import contextlib
+import ctypes
+import dataclasses
+import errno
+import os
+import re
+import stat
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError
+from ssi.common.wire import Message, Natural
+from ssi.node.base.libc import LIBC
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.files.links import DELETED, find_link
+from ssi.node.process.descriptors import SHARED_MEMORY, flags_of, list_open
+from ssi.node.userland.root import SYSROOT
+
+_AT_FDCWD, _AT_SYMLINK_FOLLOW = -100, 0x400
+_MOST_BYTES = 128
+_MAPPING = re.compile(r"([0-9a-f]+)-([0-9a-f]+)")
+
+
+class _Handle(ctypes.Structure):
+    _fields_ = (
+        ("size", ctypes.c_uint), ("kind", ctypes.c_int), ("data", ctypes.c_ubyte * _MOST_BYTES)
+    )  # fmt: skip
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class File:
+    """A named file that a process uses."""
+
+    path: str
+    identity: str
+    rights: str
+    """Mode, owner and group."""
+    size: Natural
+    changed_ns: Natural
+    writable: bool = False
+    """The process has opened the file for writing."""
+
+
+def identify(path: str, *, follow: bool = True) -> str:
+    """Return the unique identity of a file; raises OSError. `follow`: of a link's target."""
+    handle, mount = _Handle(size=_MOST_BYTES), ctypes.c_int()
+    failed = LIBC.name_to_handle_at(
+        _AT_FDCWD,
+        os.fsencode(path),
+        ctypes.byref(handle),
+        ctypes.byref(mount),
+        _AT_SYMLINK_FOLLOW if follow else 0,
+    )
+    if failed:
+        raise OSError(ctypes.get_errno(), "no handle of a file", path)
+    return f"{handle.kind}:{bytes(handle.data[: handle.size]).hex()}"
+
+
+def _read_file(pid: int, name: str, *, writable: bool = False) -> File | None:
+    """Return the file that a link of a process leads to; None for a file without a name."""
+    link = f"/proc/{pid}/{name}"
+    status = Path(link).stat()
+    path = os.readlink(link).removeprefix(str(SYSROOT))
+    if stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode):
+        return File(path, f"device {status.st_rdev}", "", 0, 0)
+    is_named = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
+    if not (is_named or (stat.S_ISFIFO(status.st_mode) and path.startswith("/"))):
+        return None
+    if not status.st_nlink:
+        return None  # deleted, or never had a name
+    if path.endswith(DELETED):
+        path = find_link(pid, path, status.st_ino)
+    size = status.st_size if stat.S_ISREG(status.st_mode) else 0
+    changed = status.st_mtime_ns if stat.S_ISREG(status.st_mode) else 0
+    return File(path, identify(link), _rights_of(status), size, changed, writable)
+
+
+def _rights_of(status: os.stat_result) -> str:
+    return f"{status.st_mode:o} {status.st_uid} {status.st_gid}"
+
+
+Mapping_ = tuple[int, int, File | None]
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Belongings:
+    """All files of one process."""
+
+    program: File
+    directory: File
+    descriptors: Mapping[int, File | None]
+    mappings: Collection[Mapping_]
+    """First address, end and file of each mapping."""
+
+    @classmethod
+    def read(cls, pid: int) -> Belongings:
+        """Return the files of a process that is held; raises OSError, CannotMove."""
+        program, directory = _read_file(pid, "exe"), _read_file(pid, "cwd")
+        if program is None or directory is None:
+            what = "program" if program is None else "working directory"
+            raise CannotMove(f"its {what} has been deleted", number=errno.EBUSY)
+        return cls(program, directory, dict(_read_descriptors(pid)), list(_read_mappings(pid)))
+
+    def dump(self) -> Message:
+        """Return the belongings as a message that lists each file once."""
+        files: dict[File, int] = {}
+
+        def number(file: File | None) -> int:
+            return -1 if file is None else files.setdefault(file, len(files))
+
+        found: Message = {
+            "program": number(self.program), "folder": number(self.directory),
+            "descriptors": [[fd, number(file)] for fd, file in self.descriptors.items()],
+            "mappings": [[begin, end, number(file)] for begin, end, file in self.mappings],
+        }  # fmt: skip
+        return {**found, "files": list(files)}
+
+    @classmethod
+    def load(cls, message: Message) -> Belongings:
+        files = wire.get(message, "files", list[File])
+
+        def file(number: object) -> File | None:
+            if not isinstance(number, int) or not -1 <= number < len(files):
+                raise ProtocolError(f"file {number!r:.60}")
+            return None if number < 0 else files[number]
+
+        program, directory = file(message.get("program")), file(message.get("folder"))
+        if program is None or directory is None:
+            raise ProtocolError("no program, or no directory")
+        try:
+            descriptors = {int(fd): file(one) for fd, one in message["descriptors"]}
+            mappings = [(int(a), int(b), file(one)) for a, b, one in message["mappings"]]
+        except (KeyError, TypeError, ValueError) as error:
+            raise ProtocolError("no descriptors, or no mappings") from error
+        return cls(program, directory, descriptors, mappings)
+
+    def list_named(self) -> Iterator[File]:
+        """Give each file that is to be found by its name again."""
+        mapped = (file for _, _, file in self.mappings)
+        for file in dict.fromkeys(
+            (self.program, self.directory, *self.descriptors.values(), *mapped)
+        ):
+            if file and not file.identity.startswith("device"):
+                yield file
+
+    def check_restored(self, now: Belongings, others: Collection[int]) -> None:
+        """Raise CannotMove unless the restored process has the files of the saved process.
+
+        `others` are descriptors that are to lead elsewhere now.
+        """
+        _check_same(self.program, now.program)
+        _check_same(self.directory, now.directory)
+        for fd, file in now.descriptors.items():
+            if fd not in others:
+                _check_same(self.descriptors.get(fd), file)
+        saved = sorted(self.mappings, key=lambda one: one[0])
+        for begin, _, file in now.mappings:
+            index = bisect.bisect_right(saved, begin, key=lambda one: one[0]) - 1
+            _check_same(saved[index][2] if index >= 0 and begin < saved[index][1] else None, file)
+
+
+def _check_same(was: File | None, now: File | None) -> None:
+    if was is None or now is None:
+        if either := was or now:
+            raise CannotMove(f"{either.path} is another file by now")
+    elif (was.identity, was.rights) != (now.identity, now.rights):
+        raise CannotMove(f"{was.path} is another file by now")
+
+
+def _read_descriptors(pid: int) -> Iterator[tuple[int, File | None]]:
+    for fd, _ in list_open(pid):
+        flags = flags_of(pid, fd)
+        writable = flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_PATH
+        yield fd, _read_file(pid, f"fd/{fd}", writable=writable)
+
+
+def _read_mappings(pid: int) -> Iterator[Mapping_]:
+    for name in os.listdir(f"/proc/{pid}/map_files"):
+        found = _MAPPING.fullmatch(name)
+        if found:
+            file = _read_file(pid, f"map_files/{name}")
+            yield int(found[1], 16), int(found[2], 16), file
+
+
+def _locate(path: str) -> str:
+    """Return ssid's path of a file of the userland: /dev/shm is mounted only in the userland."""
+    if f"{path}/".startswith(SHARED_MEMORY):
+        # A former life's directory stays only for the first moments after a start.
+        for directory in SYSROOT.glob("cluster/shm.*"):
+            if os.path.lexists(there := directory / path[len(SHARED_MEMORY) :]):
+                return os.fspath(there)
+    return f"{SYSROOT}{path}"
+
+
+def find_sizes(belongings: Belongings) -> dict[str, int]:
+    """Return how long each file is that may have become longer since; raises CannotMove.
+
+    A file that was open for writing may have grown; all other files must be unchanged.
+    """
+    sizes: dict[str, int] = {}
+    for file in belongings.list_named():
+        there = _locate(file.path)
+        with contextlib.suppress(OSError):
+            status = Path(there).lstat()
+            if identify(there, follow=False) != file.identity:
+                raise CannotMove(f"{file.path} is another file by now")
+            if _rights_of(status) != file.rights:
+                raise CannotMove(f"{file.path} has another owner or mode by now")
+            if file.writable and status.st_size >= file.size:
+                sizes[file.path] = status.st_size
+            elif stat.S_ISREG(status.st_mode):
+                _check_unchanged(file, status)
+            continue
+        raise CannotMove(f"{file.path} is not there any more")
+    return sizes
+
+
+def _check_unchanged(file: File, status: os.stat_result) -> None:
+    if status.st_size < file.size:
+        raise CannotMove(f"{file.path} has become shorter")
+    if (status.st_size, status.st_mtime_ns) != (file.size, file.changed_ns):
+        raise CannotMove(f"{file.path} has been changed since")

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Open files that were unlinked under their first name but still have another hard link."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.node.migration.criu.criu import CannotMove
+
+DELETED = " (deleted)"
+"""The suffix that /proc adds to an unlinked name."""
+
+
+def find_link(pid: int, path: str, inode: int) -> str:
+    """Return a current name of a process's file, in the directory of the file's first name.
+
+    Raises CannotMove.
+    """
+    directory = Path(path.removesuffix(DELETED)).parent
+    try:
+        with os.scandir(f"/proc/{pid}/root{directory}") as entries:
+            name = next((entry.name for entry in entries if entry.inode() == inode), None)
+    except OSError:
+        name = None
+    if name is None:
+        path = path.removesuffix(DELETED)
+        raise CannotMove(f"its file {path} has another name now, in another directory")
+    return str(directory / name)
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Yield an obstacle for each unlinked file whose remaining names are in other directories."""
+    seen = set()
+    for link in (*Path(f"/proc/{pid}/fd").iterdir(), *Path(f"/proc/{pid}/map_files").iterdir()):
+        try:
+            path = os.readlink(link)
+            if path.endswith(DELETED) and path not in seen:
+                seen.add(path)
+                status = link.stat()
+                if stat.S_ISREG(status.st_mode) and status.st_nlink:
+                    find_link(pid, path, status.st_ino)
+        except FileNotFoundError:
+            continue  # the file has just been closed
+        except CannotMove as error:
+            yield str(error)

@@ -1,0 +1,205 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""File locks: the locks that a process holds, and their waiters.
+
+The target requests the locks of a process before the source releases them. The restoring CRIU forks
+takers, which share the descriptors of the process and wait for the locks (native/criu/preload.c).
+The takers get the locks when the source lets go. If another process has waited longer, the moving
+process stays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import enum
+import errno
+import fcntl
+import itertools
+import os
+import re
+import signal
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+
+from ssi.common.errors import NodeLost
+from ssi.common.wire import Natural
+from ssi.node.base.caller import Pid
+from ssi.node.base.processes import is_ending
+from ssi.node.base.smallfiles import read_bytes, read_record, read_text
+from ssi.node.base.waiting import STEP_S
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.migration.criu.criu import VARIABLE, CannotMove
+from ssi.node.migration.criu.watched import Watched
+from ssi.node.process import flocks
+from ssi.node.process.descriptors import find_sharers, is_on_root, is_same
+
+LOCKSPACE = "root"
+"""The root's lock space in DLM, which mount has made."""
+
+QUEUED_S = 30.0
+
+FLOCK, FCNTL = 73, 72  # x86-64
+_F_OFD_SETLKW = 38
+_LOCK = re.compile(r"^lock:\s+\d+: (\w+)\s+\w+\s+\w+ \S+ [0-9a-f]+:[0-9a-f]+:(\d+) ", re.MULTILINE)
+_WAITING = re.compile(r"^(\d+) .* nodeid (\d+) pid (\d+) .*\bWAITING\b", re.MULTILINE)
+
+
+class Kind(enum.StrEnum):
+    """The kernel's name for a kind of lock."""
+
+    FLOCK = "FLOCK"
+    POSIX = "POSIX"
+    OFD = "OFDLCK"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Lock:
+    """A process's lock on a file, or on a part of a file."""
+
+    kind: str
+    inode: Natural
+    path: str
+    fd: int = -1
+
+
+def list_locks(pid: int) -> list[Lock]:
+    """Return the locks that a process holds; raises OSError."""
+    found = []
+    for name in os.listdir(f"/proc/{pid}/fdinfo"):
+        with contextlib.suppress(FileNotFoundError):  # the descriptor has just been closed
+            info = read_record(f"/proc/{pid}/fdinfo/{name}")
+            for kind, inode in _LOCK.findall(info):
+                path = os.readlink(f"/proc/{pid}/fd/{name}")
+                found.append(Lock(kind, int(inode), path, int(name)))
+    return found
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Tell which locks of a process cannot come along."""
+    for name in os.listdir(f"/proc/{pid}/fd"):
+        if flocks.find_held(pid, int(name)):
+            path = os.readlink(f"/proc/{pid}/fd/{name}")
+            yield f"the process holds a lock of {path} together with processes of its former node"
+    held = list_locks(pid)
+    sharers = find_sharers(pid, {lock.fd for lock in held})
+    for lock in held:
+        what = f"the process holds a lock of {lock.path}"
+        if lock.kind not in set(Kind):
+            yield f"{what}, a {lock.kind.lower()}"
+        elif not is_on_root(lock.path, Path(f"/proc/{pid}/fd/{lock.fd}").stat()):
+            yield what
+        elif others := [o for o, fd in sharers[lock.fd] if is_same(pid, lock.fd, o, fd)]:
+            yield f"{what}, which process {others[0]} has open as well"
+
+
+def _waits(number: int, operation: int) -> bool:
+    if number == FLOCK:
+        return not operation & fcntl.LOCK_NB
+    return number == FCNTL and operation in {fcntl.F_SETLKW, _F_OFD_SETLKW}
+
+
+def find_waiting() -> list[tuple[int, int, int]]:
+    """Return which threads of this node wait for locks: thread, inode, and by which system call.
+
+    A process that has been killed is about to leave the queue, and does not count.
+    """
+    found = []
+    for directory in Path("/proc").glob("[0-9]*/task/[0-9]*"):
+        with contextlib.suppress(OSError, ValueError, IndexError):
+            number, *words = read_text(directory / "syscall").split()
+            waits = _waits(int(number), int(words[1], 16))
+            if waits and not is_ending(int(directory.name)):
+                inode = (directory / "fd" / str(int(words[0], 16))).stat().st_ino
+                found.append((int(directory.name), inode, int(number)))
+    return found
+
+
+def list_takers(move: str) -> list[int]:
+    """Return the processes of this node that are, or were forked from, the CRIU of a move."""
+    wanted = f"{VARIABLE}={move}".encode()
+    found = []
+    for directory in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if read_text(directory / "comm") != "criu\n":
+                continue
+            if wanted in read_bytes(directory / "environ").split(b"\0"):
+                found.append(int(directory.name))
+    return found
+
+
+def end_takers(move: str) -> None:
+    """Kill the processes that a move's CRIU has left behind."""
+    for pid in list_takers(move):
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Waiter:
+    """A process that waits for a lock."""
+
+    node: int
+    pid: Pid
+    inode: Natural
+
+
+class ListWaiters(Request[Sequence[Waiter]], kind="lock-waiters"):
+    inodes: Sequence[Natural]
+
+
+class Locks:
+    """Finds the waiters for locks on all nodes."""
+
+    def __init__(self, rpc: Rpc, ics: Ics) -> None:
+        self._rpc = rpc
+        ics.serve(ListWaiters.answered_by(self._answer))
+
+    async def _answer(self, request: ListWaiters, _: Call) -> list[Waiter]:
+        waiting, node = await asyncio.to_thread(find_waiting), self._rpc.node
+        return [Waiter(node, pid, inode) for pid, inode, _ in waiting if inode in request.inodes]
+
+    async def wait_queued(self, takers: Collection[Watched]) -> None:
+        """Wait until each taker has its lock or is in the lock's queue."""
+        async with asyncio.timeout(QUEUED_S):
+            while True:
+                waiting = await asyncio.to_thread(find_waiting)
+                in_line = {pid for pid, _, number in waiting if number == FLOCK}
+                in_line |= {one.pid for one in await _list_queued() if one.node == self._rpc.node}
+                if all(taker.ended.is_set() or taker.pid in in_line for taker in takers):
+                    return
+                await asyncio.sleep(STEP_S)
+
+    async def check(self, locks: Collection[Lock], ours: Collection[int] = ()) -> None:
+        """Raise CannotMove if `locks` have a waiter other than the local processes `ours`."""
+        paths = {lock.inode: lock.path for lock in locks}
+        if not paths:
+            return
+        found = await asyncio.gather(*(self._ask(node, list(paths)) for node in self._rpc.alive))
+        for one in [*itertools.chain(*found), *await _list_queued()]:
+            is_ours = one.node == self._rpc.node and one.pid in ours
+            if one.inode in paths and not is_ours:
+                raise CannotMove(
+                    f"process {one.pid} of node{one.node} waits for its lock of {paths[one.inode]}",
+                    number=errno.EAGAIN,
+                )
+
+    async def _ask(self, node: int, inodes: list[int]) -> Sequence[Waiter]:
+        with contextlib.suppress(NodeLost):
+            return await self._rpc.ask(node, ListWaiters(inodes))
+        return []
+
+
+async def _list_queued() -> list[Waiter]:
+    """Return the waiters in the queues of fcntl's locks, which are the same on all nodes."""
+    process = await asyncio.create_subprocess_exec(
+        "dlm_tool", "plocks", LOCKSPACE,
+        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.DEVNULL,
+    )  # fmt: skip
+    text, _ = await process.communicate()
+    return [
+        Waiter(int(node), int(pid), int(inode))
+        for inode, node, pid in _WAITING.findall(text.decode(errors="replace"))
+    ]

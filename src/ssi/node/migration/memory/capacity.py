@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Room for a process that comes: its images, and the memory that is made of them."""
+
+from __future__ import annotations
+
+import contextlib
+import mmap
+import os
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from ssi.node.base.smallfiles import read_text
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.userland.root import is_mounted, run
+
+DIRECTORY = Path("/run/ssi/arrivals")
+
+AT_ONCE = 128 * 1024 * 1024
+"""CRIU reads so many bytes from the images before freeing them there."""
+
+SPARE = 16 * 1024 * 1024
+"""For CRIU itself."""
+
+
+@contextlib.asynccontextmanager
+async def directory(name: str) -> AsyncIterator[Path]:
+    """Yield a directory for the images of one process, as `make` does; remove it at exit."""
+    made = await make(name)
+    try:
+        yield made
+    finally:
+        shutil.rmtree(made, ignore_errors=True)
+
+
+async def make(name: str) -> Path:
+    """Return a directory for the images of one process; raises OSError, SsiError."""
+    DIRECTORY.mkdir(exist_ok=True)
+    if not is_mounted(DIRECTORY):
+        # A separate tmpfs: the mount above holds at most half of the memory.
+        await run(
+            "mount", "-t", "tmpfs", "-o", "mode=700,size=100%", "arrivals", os.fspath(DIRECTORY)
+        )
+    directory = DIRECTORY / name
+    directory.mkdir(mode=0o700)
+    return directory
+
+
+def needed(pages: int, *, lazy: bool = False) -> int:
+    """Return how many bytes the restore of a process with so many pages takes.
+
+    Pages that a pager fetches later are not in the images.
+    """
+    size = pages * mmap.PAGESIZE
+    return size + (0 if lazy else min(size, AT_ONCE)) + SPARE
+
+
+def check(pages: int, promised: int = 0, *, lazy: bool = False) -> None:
+    """Raise CannotMove if there is no room here for a process with so many pages.
+
+    `promised` is the number of pages still to come for other processes.
+    """
+    fields = dict(line.split(":") for line in read_text("/proc/meminfo").splitlines())
+    available, swap = (int(fields[name].split()[0]) for name in ("MemAvailable", "SwapFree"))
+    # Swap is compressed memory: a swapped page takes about half of its size.
+    free = (available + swap // 2) * 1024 - promised * mmap.PAGESIZE
+    if (wanted := needed(pages, lazy=lazy)) > free:
+        mib = [each // 2**20 for each in (wanted, free)]
+        raise CannotMove(f"the process takes {mib[0]} MiB there to come, and {mib[1]} MiB are free")

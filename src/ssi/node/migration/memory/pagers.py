@@ -1,0 +1,224 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Pagers fetch the memory of processes that run here before all their memory has arrived.
+
+The program is native/criu/pager.c. A pager outlives ssid.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import json
+import logging
+import mmap
+import os
+import signal
+import socket
+import struct
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.node.base.processes import read_status, reap, start_process
+from ssi.node.base.smallfiles import read_bytes, read_record, write_bytes
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.state import State
+from ssi.node.migration.criu.criu import ENTER, FOLLOWING, TransferMode
+from ssi.node.migration.criu.images import Fields, Image
+from ssi.node.migration.criu.watched import Watched, wait_first
+from ssi.node.process.location import Locator
+from ssi.node.userland.root import USERLAND
+
+logger = logging.getLogger(__name__)
+
+PROGRAM = "/usr/lib/ssi/pager"
+DIRECTORY, KEPT = Path("/run/ssi/pagers"), Path("/run/ssi/kept")
+SOCKET = "lazy-pages.socket"
+"""CRIU looks for the pager at this socket beside the images."""
+MISSING = "missing"
+
+LEAST = 16 * 1024 * 1024
+"""Less memory than this goes at once: sending takes no longer than setting up a pager."""
+
+_ADDRESS, _PAGES, _FLAGS = 1, 2, 4
+_LAZY = 2
+_HEAD = 1
+"""Entries of a pagemap before its pages."""
+_PAIR = struct.Struct("=QQ")
+_MISSES = " um"
+"""The kernel's word in smaps for a mapping of which pages may be missing."""
+
+
+def choose_mode(pid: int, *, whole: bool) -> TransferMode:
+    """Return how the memory of a process goes; `whole`: not later. Raises ProcessLookupError."""
+    fields = read_status(pid)
+    if "RssAnon" not in fields:
+        raise ProcessLookupError(pid)  # the process has just ended
+    own, shared, swapped = (
+        int(fields[name][0]) * 1024 for name in ("RssAnon", "RssShmem", "VmSwap")
+    )
+    if own < LEAST:
+        return TransferMode.BY_CRIU
+    # Shared pages go at once; swapped pages would all be in memory at the same time.
+    return TransferMode.AT_ONCE if whole or shared + swapped >= LEAST else TransferMode.LATER
+
+
+def count_own(pid: int) -> int:
+    """Return how many pages in memory are a process's alone; raises ProcessLookupError."""
+    return int(read_status(pid).get("RssAnon", ["0"])[0]) * 1024 // mmap.PAGESIZE
+
+
+def find_missing(image: Path) -> list[tuple[int, int]]:
+    """Return where pages are that follow later: addresses, and how many from there on."""
+    return [
+        (entry.number(_ADDRESS), entry.number(_PAGES))
+        for entry in Image(image).entries[_HEAD:] if entry.number(_FLAGS) & _LAZY
+    ]  # fmt: skip
+
+
+def add_following(directory: Path, pid: int) -> None:
+    """Add the pages that CRIU has not seen to the pagemap image of a process."""
+    pairs = sorted(_PAIR.iter_unpack(read_bytes(directory / FOLLOWING)))
+    image = Image(directory / f"pagemap-{pid}.img")
+    known = 0
+    for address, count in pairs:
+        # CRIU scans some pages twice where mappings are small.
+        start, end = max(address, known), address + count * mmap.PAGESIZE
+        known = max(known, end)
+        if start < end:
+            pages = (end - start) // mmap.PAGESIZE
+            image.entries.append(Fields.of({_ADDRESS: start, _PAGES: pages, _FLAGS: _LAZY}))
+    image.entries[_HEAD:] = sorted(image.entries[_HEAD:], key=lambda one: one.number(_ADDRESS))
+    image.save()
+
+
+def count_pages(pid: int) -> int:
+    """Return the number of resident pages of a process, 0 if the process is gone."""
+    with contextlib.suppress(OSError):
+        return int(read_record(f"/proc/{pid}/statm").split()[1])
+    return 0
+
+
+def _misses(pid: int) -> bool:
+    """Return whether pages of a process may be missing."""
+    with contextlib.suppress(OSError), Path(f"/proc/{pid}/smaps").open() as lines:
+        return any(line.startswith("VmFlags") and _MISSES in line for line in lines)
+    return False
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Pager:
+    """A pager, and the node from which the pager fetches."""
+
+    process: Watched
+    source: int
+    pid: int
+    pages: int
+    """The number of pages that the process left on the source."""
+
+    def signal(self, number: int) -> None:
+        if not self.process.ended.is_set():
+            os.killpg(self.process.pid, number)
+
+
+class PageSource:
+    """The memory keepers of processes that have left; users do not see a keeper.
+
+    native/criu/pagesource.c makes the keepers.
+    A keeper ends when all pages have been fetched, or when
+    its page server has ended.
+    """
+
+    def __init__(self, locator: Locator) -> None:
+        self._hidden = locator.kept
+        self._tasks = Tasks()
+
+    def add(self, pid: int) -> None:
+        """Hide a keeper until its end."""
+        process = Watched(pid)
+        (KEPT / str(pid)).write_text(f"{process.start_time}\n")
+        self._watch(process)
+
+    def _watch(self, process: Watched) -> None:
+        self._hidden.add(process.pid)
+        self._tasks.spawn(self._await_end(process))
+
+    async def _await_end(self, process: Watched) -> None:
+        await process.ended.wait()
+        (KEPT / str(process.pid)).unlink(missing_ok=True)
+        self._hidden.discard(process.pid)
+
+    def take_over(self) -> None:
+        KEPT.mkdir(mode=0o700, exist_ok=True)
+        for path in KEPT.iterdir():
+            self._watch(Watched.find(int(path.name), int(path.read_text() or 0)))
+
+
+class Pagers:
+    def __init__(self, cluster: Cluster, locator: Locator) -> None:
+        self.kept = PageSource(locator)
+        self._all: dict[str, Pager] = {}
+        """The pagers, by the names of their moves."""
+        self._tasks = Tasks()
+        cluster.on_change.append(self._check_for_losses)
+
+    def start(self, directory: Path, pid: int, source: int, connection: socket.socket) -> None:
+        """Start a pager for the images in `directory`, which came through `connection`."""
+        move = directory.name
+        missing = directory / MISSING
+        ranges = find_missing(directory / f"pagemap-{pid}.img")
+        write_bytes(missing, b"".join(_PAIR.pack(*each) for each in ranges))
+        with socket.socket(socket.AF_UNIX) as listener, missing.open("rb") as file:
+            listener.bind(os.fspath(directory / SOCKET))
+            listener.listen()
+            fds = [one.fileno() for one in (listener, connection, file)]
+            argv = [ENTER, os.fspath(USERLAND), PROGRAM, *map(str, fds)]
+            process = Watched(start_process(argv, fds=fds))
+        pager = Pager(process, source, pid, sum(count for _, count in ranges))
+        (DIRECTORY / move).write_bytes(wire.encode(pager))
+        logger.info("move %s: %d pages of process %d follow", move, pager.pages, pid)
+        self._watch(move, pager)
+
+    def _watch(self, move: str, pager: Pager) -> None:
+        self._all[move] = pager
+        self._tasks.spawn(self._await_end(move, pager.process))
+
+    async def _await_end(self, move: str, process: Watched) -> None:
+        await process.ended.wait()
+        reap(process.pid)
+        (DIRECTORY / move).unlink(missing_ok=True)
+        del self._all[move]
+
+    def _check_for_losses(self, _: State, now: State) -> None:
+        for pager in self._all.values():
+            if pager.source not in now.view.alive:
+                pager.signal(signal.SIGUSR1)
+
+    def take_over(self) -> None:
+        """Find the pagers and keepers that earlier ssids have started."""
+        self.kept.take_over()
+        DIRECTORY.mkdir(mode=0o700, exist_ok=True)
+        for path in DIRECTORY.iterdir():
+            try:
+                saved = json.loads(read_bytes(path))
+            except ValueError:
+                path.unlink()
+                continue
+            self._watch(path.name, Pager(Watched.find(*saved.pop("process")), **saved))
+
+    def count_missing(self) -> int:
+        """Return how many pages are still to come, as far as can be known."""
+        return sum(max(pager.pages - count_pages(pager.pid), 0) for pager in self._all.values())
+
+    def kill(self, move: str) -> None:
+        """Kill the pager, if any, of a process that will not run here."""
+        if pager := self._all.get(move):
+            pager.signal(signal.SIGKILL)
+
+    async def wait(self, pid: int) -> None:
+        """Wait until all memory of a process is here."""
+        while self._all:
+            if not await asyncio.to_thread(_misses, pid):
+                return
+            await wait_first([pager.process.ended.wait() for pager in self._all.values()])

@@ -1,0 +1,278 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Receives the memory of a process in CRIU's page server protocol, straight into images.
+
+CRIU's own server would be another process to start in the time in which nothing runs.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import enum
+import mmap
+import os
+import select
+import socket
+import struct
+import time
+from pathlib import Path
+from typing import BinaryIO
+
+from ssi.common.errors import ProtocolError
+from ssi.node.base.libc import syscall
+from ssi.node.migration.criu.images import COMMON_MAGIC, Fields
+
+_HEAD = struct.Struct("=IIQQ")
+_WORD = struct.Struct("=I")
+
+_PAGEMAP_MAGIC = 0x56084025
+_PAGE = mmap.PAGESIZE
+_FALLOCATE = 285  # x86-64
+_PUNCH_HOLE = 3  # with FALLOC_FL_KEEP_SIZE
+
+_COMMAND_BITS, _TYPE_BITS = 16, 8
+_PRESENT = 4
+"""The flag of pages that follow their head."""
+
+_OF_PROCESS = 1
+_HIGHEST = 2**64
+_TYPES = {_OF_PROCESS: "pagemap-", 2: "pagemap-shmem-"}
+
+PIECE = 1024 * 1024
+"""Bytes that are waited for at once. 256 KiB are a third slower, and so is a file that is mapped,
+so that they are copied once: each of its pages costs a call of the host."""
+
+STEP = 4 * 1024 * 1024
+"""Bytes for which memory is found at a time."""
+
+
+class _Command(enum.IntEnum):
+    OPEN = 4
+    ADD = 6
+    CLOSE = 0x1023
+    FORCE_CLOSE = 0x1024
+
+
+_ENDS = {_Command.CLOSE, _Command.FORCE_CLOSE}
+
+
+def _receive_into(connection: socket.socket, view: memoryview) -> None:
+    if connection.recv_into(view, len(view), socket.MSG_WAITALL) != len(view):
+        raise ProtocolError("the pages have no end")
+
+
+def _entry(fields: dict[int, int]) -> bytes:
+    body = Fields.of(fields).dump()
+    return _WORD.pack(len(body)) + body
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class _Entry:
+    """Consecutive pages and their flags."""
+
+    address: int
+    count: int
+    flags: int
+
+    @property
+    def size(self) -> int:
+        return self.count * _PAGE if self.flags & _PRESENT else 0
+
+
+class _Spool:
+    """A queue of bytes in a memory file: ssid's heap would not give the memory back."""
+
+    def __init__(self) -> None:
+        self.fd = os.memfd_create("pages")
+        self._start = 0
+
+    def move_to(self, fd: int, size: int) -> None:
+        """Write the oldest `size` bytes to `fd`, and free their memory; raises OSError."""
+        end = self._start + size
+        while self._start < end:
+            self._start += os.sendfile(fd, self.fd, self._start, min(end - self._start, STEP))
+            syscall(_FALLOCATE, self.fd, _PUNCH_HOLE, 0, self._start)
+
+
+class _Memory:
+    """One address space: the addresses and contents of its pages."""
+
+    def __init__(self, directory: Path, number: int, buffer: bytearray) -> None:
+        self._number = number
+        self._path = directory / f"pages-{number}.img"
+        self._pages = self._path.open("xb", buffering=0)
+        self._map: BinaryIO | None = None
+        self._buffer = buffer
+        self._made = 0
+        self._early: collections.deque[_Entry] = collections.deque()
+        """Pages that arrived before other pages that may have lower addresses."""
+        self._spool = _Spool()
+        """The contents of these pages."""
+
+    def begin(self, path: Path) -> None:
+        self._map = path.open("xb")
+        head = _WORD.pack(COMMON_MAGIC) + _WORD.pack(_PAGEMAP_MAGIC)
+        self._map.write(head + _entry({1: self._number}))
+
+    def make_room(self, connection: socket.socket, size: int) -> None:
+        """Allocate up to `size` bytes, until data arrives on the connection."""
+        ready = select.poll()
+        ready.register(connection, select.POLLIN)
+        while self._made < size and not ready.poll(0):
+            os.posix_fallocate(self._pages.fileno(), self._made, STEP)
+            self._made += STEP
+
+    def _receive(self, connection: socket.socket, size: int, fd: int) -> None:
+        while size:
+            with memoryview(self._buffer)[:size] as view:
+                _receive_into(connection, view)
+                size -= len(view)
+                written = 0
+                while written < len(view):
+                    written += os.write(fd, view[written:])
+
+    def _map_entry(self, entry: _Entry) -> None:
+        assert self._map
+        self._map.write(_entry({1: entry.address, 2: entry.count, 4: entry.flags}))
+
+    def keep(self, connection: socket.socket, entry: _Entry) -> None:
+        """Take pages whose place is not known yet."""
+        self._receive(connection, entry.size, self._spool.fd)
+        self._early.append(entry)
+
+    def add(self, connection: socket.socket, entry: _Entry) -> None:
+        """Receive pages whose addresses follow all pages written so far."""
+        self.place_early(entry.address)
+        self._map_entry(entry)
+        self._receive(connection, entry.size, self._pages.fileno())
+
+    def place_early(self, below: int) -> None:
+        """Have the pages that came early be there, up to an address."""
+        size = 0
+        while self._early and self._early[0].address < below:
+            entry = self._early.popleft()
+            self._map_entry(entry)
+            size += entry.size
+        self._spool.move_to(self._pages.fileno(), size)
+
+    def close(self) -> None:
+        """Truncate the image to its pages; remove the image if `begin` was never called."""
+        os.close(self._spool.fd)
+        if self._made > self._pages.tell():
+            self._pages.truncate()
+        self._pages.close()
+        if self._map:
+            self._map.close()
+        else:
+            self._path.unlink()
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Received:
+    """How much came, and how long that took: from the first word of pages to the last page."""
+
+    pages: int = 0
+    seconds: float = 0.0
+    read: float = 0.0
+    """The seconds until the first page, in which the dump scans the memory."""
+
+
+class _Receiver:
+    """The receiver of the pages from one connection."""
+
+    def __init__(
+        self, connection: socket.socket, directory: Path, opened: contextlib.ExitStack
+    ) -> None:
+        self._connection = connection
+        self._directory = directory
+        self._opened = opened
+        self._head, self._buffer = bytearray(_HEAD.size), bytearray(PIECE)
+        self._memory: _Memory | None = None
+        """The address space of the last pages."""
+        self._process: _Memory | None = None
+        self._numbers = self._pages = 0
+        self._next = self._open_next()
+        self._began = self._first = self._ended = time.monotonic()
+
+    def _open_next(self) -> _Memory:
+        """Return the address space for the next pages, whose room may be allocated in advance."""
+        self._numbers += 1
+        memory = _Memory(self._directory, self._numbers, self._buffer)
+        self._opened.callback(memory.close)
+        return memory
+
+    def take_all(self, expected: int, *, is_early: bool) -> None:
+        """Receive a dump's pages; with `is_early` buffer them until the other pages are known."""
+        # The dump has much to inspect before its first message.
+        self._next.make_room(self._connection, expected * _PAGE)
+        while (head := self._read_head())[0] not in _ENDS:
+            command, place, entry = head
+            if command == _Command.OPEN:
+                self._open(place, expected)
+            elif command != _Command.ADD or not self._memory:
+                raise ProtocolError(f"command {command} about pages")
+            elif is_early and self._memory is self._process:
+                self._memory.keep(self._connection, entry)
+            else:
+                self._add(self._memory, entry)
+
+    def take_rest(self) -> None:
+        """Receive the pages that were sent apart from the dump, in order of their addresses."""
+        memory = self._process
+        if memory is None:
+            raise ProtocolError("pages of no process")
+        while (head := self._read_head())[0] not in _ENDS:
+            command, _, entry = head
+            if command != _Command.ADD:
+                raise ProtocolError(f"command {command} about pages")
+            self._add(memory, entry)
+        memory.place_early(_HIGHEST)
+
+    def tell(self) -> Received:
+        """Return the number of pages received, without the early pages, and the times."""
+        return Received(self._pages, self._ended - self._began, self._first - self._began)
+
+    def _read_head(self) -> tuple[int, int, _Entry]:
+        _receive_into(self._connection, memoryview(self._head))
+        word, count, address, place = _HEAD.unpack(self._head)
+        command, flags = word & ((1 << _COMMAND_BITS) - 1), word >> _COMMAND_BITS
+        return command, place, _Entry(address, count, flags)
+
+    def _open(self, place: int, expected: int) -> None:
+        self._began = self._began if self._memory else time.monotonic()
+        kind, identity = place & ((1 << _TYPE_BITS) - 1), place >> _TYPE_BITS
+        if kind not in _TYPES:
+            raise ProtocolError(f"pages of kind {kind}")
+        self._memory = self._next
+        self._memory.begin(self._directory / f"{_TYPES[kind]}{identity}.img")
+        self._next = self._open_next()
+        # There are no older images in which some of its pages might be.
+        self._connection.sendall(b"\0")
+        if kind == _OF_PROCESS:
+            self._process = self._memory
+            self._memory.make_room(self._connection, expected * _PAGE)
+
+    def _add(self, memory: _Memory, entry: _Entry) -> None:
+        self._first = self._first if self._pages else time.monotonic()
+        memory.add(self._connection, entry)
+        self._pages += entry.size // _PAGE
+        self._ended = time.monotonic()
+
+
+def receive(
+    connection: socket.socket, directory: Path, expected: int = 0, *, apart: bool = False
+) -> Received:
+    """Write the pages that a dump sends into images; raises OSError, ProtocolError.
+
+    The receiver allocates memory for the `expected` pages while the dump still reads. With `apart`
+    the pages of large mappings follow the dump's pages.
+    """
+    with contextlib.ExitStack() as opened:
+        receiver = _Receiver(connection, directory, opened)
+        receiver.take_all(expected, is_early=apart)
+        # Confirm that all pages have arrived without an error.
+        connection.sendall(_WORD.pack(0))
+        if apart:
+            receiver.take_rest()
+        return receiver.tell()

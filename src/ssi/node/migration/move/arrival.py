@@ -1,0 +1,189 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The state of one arriving process, and its record for the next ssid."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import enum
+import json
+import logging
+import os
+from collections.abc import Awaitable
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.migration.criu import criu
+from ssi.node.migration.criu.watched import Watched, spent, wait_first
+from ssi.node.migration.files.locks import Locks, find_waiting, list_locks, list_takers
+from ssi.node.migration.move.spec import File, Spec
+from ssi.node.migration.move.stages import Progress
+from ssi.node.process.bodies import Bodies
+from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.lifecycle.ghost import Ghost
+from ssi.node.process.standins import StandIn
+from ssi.node.userland.launcher import Program
+
+logger = logging.getLogger(__name__)
+
+RECORD = "record"
+GIVEN_UP = "given-up"
+"""A file beside the images: the ghost or stand-in has been given up for the process."""
+
+
+class Stage(enum.IntEnum):
+    COMES = enum.auto()
+    """CRIU is restoring the process."""
+    READY = enum.auto()
+    """The process is restored and held."""
+    FAILED = enum.auto()
+    """CRIU has ended."""
+    REFUSED = enum.auto()
+    """The process goes on at the source."""
+    BACK = enum.auto()
+    """The restore has failed; the process is about to become its ghost or stand-in again."""
+    CONTINUES = enum.auto()
+    """ssid tells CRIU to let the process run."""
+    ENDS = enum.auto()
+    """ssid tells CRIU to kill the process."""
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Stood:
+    """The local ghost or stand-in that is to become the arriving process."""
+
+    ghost: Ghost | None = None
+    """A ghost, remnant or placeholder in its earlier state, to which a failed restore returns."""
+    stand_in: StandIn | None = None
+    kept: dict[int, int] = dataclasses.field(default_factory=dict)
+    """Duplicates of the ghost's descriptors."""
+
+    def has(self, file: File) -> bool:
+        """Return whether `kept` has a duplicate of the descriptor to which `file` leads."""
+        return self.ghost is not None and file.is_of(self.ghost) and file.fd in self.kept
+
+    def close(self) -> None:
+        for fd in self.kept.values():
+            os.close(fd)
+        self.kept.clear()
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Arrival(Progress):
+    """One process on its way here."""
+
+    directory: Path
+    source: int
+    """The node that the process leaves."""
+    spec: Spec
+    stage: enum.IntEnum = dataclasses.field(default=Stage.COMES, kw_only=True)
+    lazy: bool = False
+    """A pager fetches the memory of the process."""
+    body: Body | None = None
+    """None for a process that comes home."""
+    stood: Stood | None = None
+    given_up: bool = False
+    """The ghost or stand-in has been given up for the process."""
+    restorer: Watched | None = None
+    """CRIU, after CRIU has forked away from the process."""
+    takers: list[Watched] = dataclasses.field(default_factory=list)
+    """The helpers that wait for the locks of the process."""
+    settling: asyncio.Task[None] | None = None
+    """The task that restores and records the process, or ends the arrival."""
+    ending: asyncio.Task[None] | None = None
+    """The task that lets the process run, or kills the process."""
+
+    @property
+    def move(self) -> str:
+        """The name of the move."""
+        return self.directory.name
+
+    @property
+    def pid(self) -> int:
+        return self.spec.pid
+
+    def make_body(self, bodies: Bodies) -> Body:
+        """Return a new record of the process."""
+        spec = self.spec
+        new = bodies.make(spec.ghost, spec.home, Phase.ARRIVING)
+        return dataclasses.replace(new, tty=spec.tty, pinned=spec.pinned, devices=spec.devices)
+
+    @property
+    def program(self) -> Program:
+        return criu.restore(self.move, self.pid, lazy=self.lazy)
+
+    @property
+    def criu_pid(self) -> int:
+        """CRIU's PID; 0 until CRIU has forked away from the process."""
+        return self.restorer.pid if self.restorer else 0
+
+    def give_up(self) -> None:
+        """Record that the ghost or stand-in is about to be given up."""
+        (self.directory / GIVEN_UP).touch()
+        self.given_up = True
+
+    def take_back(self) -> None:
+        """Record that the process becomes its ghost or stand-in again: the restore has failed."""
+        self.given_up = False
+        (self.directory / GIVEN_UP).unlink(missing_ok=True)
+        self.reach(Stage.BACK)
+
+    async def wait_ready(self, end: Awaitable[object], locks: Locks) -> None:
+        """Wait until the process is held, or raise CannotMove with the reason for its end.
+
+        `end` completes when the task that CRIU turns into the process has ended.
+        """
+        words = [end, self.wait(Stage.READY)]
+        still = await wait_first(words, lambda: spent(self.pid, self.criu_pid))
+        if self.stage == Stage.READY:
+            if self.takers:
+                await locks.wait_queued(self.takers)
+            await locks.check(self.spec.locks, {taker.pid for taker in self.takers})
+        elif self.stage == Stage.REFUSED:
+            raise criu.CannotMove("the process stays on its node")
+        else:
+            raise criu.CannotMove(
+                criu.read_errors(self.directory) if still else "CRIU does nothing"
+            )
+
+    async def wait_settled(self) -> None:
+        """Wait until the process is ready and recorded, or the restore has failed."""
+        if self.settling:
+            await asyncio.wait([self.settling])
+
+    @classmethod
+    def find(cls, directory: Path) -> Arrival | None:
+        """Return the arrival that an earlier ssid has saved, without its body."""
+        try:
+            saved = json.loads(read_text(directory / RECORD))
+        except (OSError, ValueError):
+            return None
+        arrival = cls(directory, saved["source"], wire.get(saved, "spec", Spec))
+        if saved["criu"]:
+            arrival.restorer = Watched.find(*saved["criu"])
+        if arrival.spec.locks:
+            waiting = {pid for pid, _, _ in find_waiting()}
+            arrival.takers = [Watched(pid) for pid in list_takers(directory.name) if pid in waiting]
+        return arrival
+
+    def save(self) -> None:
+        """Record for the next ssid that the process is ready."""
+        saved = {"source": self.source, "spec": self.spec, "criu": self.restorer}
+        write_bytes(self.directory / RECORD, wire.encode(saved))
+
+    @property
+    def is_saved(self) -> bool:
+        return (self.directory / RECORD).exists()
+
+    async def has_locks(self) -> bool:
+        """Wait until all takers have ended; return whether the process has its locks."""
+        if not self.spec.locks:
+            return True
+        for taker in self.takers:
+            await taker.ended.wait()
+        has = {(lock.kind, lock.inode) for lock in list_locks(self.pid)}
+        lacks = [lock for lock in self.spec.locks if (lock.kind, lock.inode) not in has]
+        for lock in lacks:
+            logger.error("process %d is killed, having lost its lock of %s", self.pid, lock.path)
+        return not lacks

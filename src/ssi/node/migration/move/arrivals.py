@@ -1,0 +1,427 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Processes that come here: restored, held until they are told to go on, and then bodies."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import dataclasses
+import functools
+import logging
+import os
+import shutil
+import signal
+from pathlib import Path
+
+from ssi.common.errors import NodeLost, ProtocolError, SsiError
+from ssi.node.base import faults
+from ssi.node.base.pids import any_pid
+from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import close_by_thread
+from ssi.node.cluster.ics import landing
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import FOREVER_S, Rpc
+from ssi.node.migration.criu import criu, rewrite
+from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
+from ssi.node.migration.criu.criu import TransferMode
+from ssi.node.migration.criu.watched import Watched
+from ssi.node.migration.files.locks import Locks, end_takers
+from ssi.node.migration.memory import capacity, transfer
+from ssi.node.migration.memory.pagers import Pagers
+from ssi.node.migration.move import messages
+from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Stage
+from ssi.node.migration.move.spec import File, Spec
+from ssi.node.migration.move.standing import Standing
+from ssi.node.objects.connections.connections import Connections
+from ssi.node.objects.relay.relays import Relays
+from ssi.node.objects.relay.saved import path_of
+from ssi.node.process.bodies import FD_MASK
+from ssi.node.process.descriptors import open_on_root
+from ssi.node.process.device import Device
+from ssi.node.process.family import Family
+from ssi.node.process.jobcontrol import group_of, session_of
+from ssi.node.process.lifecycle.body import Body, on_drop
+from ssi.node.process.lifecycle.ghost import Kind
+from ssi.node.process.messages import FindBody
+from ssi.node.process.standins import StandIn
+from ssi.node.userland.launcher import LEADS, Program
+
+logger = logging.getLogger(__name__)
+
+REMEMBERED = 1000
+
+
+async def ask_verdict(rpc: Rpc, arrival: Arrival) -> bool:
+    """Return whether the restored copy is the process. If the source is dead, the ghost decides."""
+
+    async def is_named(*, dead: int) -> bool | None:
+        spec = arrival.spec
+        if arrival.body and spec.home != arrival.source:
+            with contextlib.suppress(NodeLost):
+                return await rpc.ask(spec.home, FindBody(spec.ghost, dead)) == rpc.node
+        return None
+
+    try:
+        if await rpc.ask(arrival.source, messages.AwaitVerdict(arrival.move), timeout_s=FOREVER_S):
+            return True
+    except NodeLost:
+        await arrival.wait_settled()
+        # Without a ghost, no parent sees the death, and only this copy is left.
+        return await is_named(dead=arrival.source) is not False
+    # A source that has booted again while no ssid ran here knows nothing of the move.
+    return arrival.settling is None and bool(await is_named(dead=0))
+
+
+class Arrivals:
+    def __init__(
+        self, family: Family, device: Device, relays: Relays, barrier: Barrier, pagers: Pagers,
+        connections: Connections, ics: Ics,
+    ) -> None:  # fmt: skip
+        self._connections = connections
+        self._rpc = family.rpc
+        self._locks = Locks(family.rpc, ics)
+        self._locator = locator = family.locator
+        self._bodies = locator.bodies
+        self._ghosts = locator.ghosts
+        self._family = family
+        self._device = device
+        self._relays = relays
+        self._barrier = barrier
+        self._pagers = pagers
+        self._standing = Standing(locator, pagers, self._locks)
+        self._all: dict[str, Arrival] = {}
+        self._lost: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
+        """Failed moves for which this node gave up a ghost or stand-in."""
+        self._tasks = Tasks()
+        self._ready = asyncio.Event()
+        """Set when the arrivals of the previous ssid are known."""
+        ics.serve(
+            messages.Arrive.answered_by(self._answer_arrive),
+            messages.AwaitReady.answered_by(self._answer_ready),
+            messages.EndArrival.answered_by(self._answer_end),
+        )
+
+    @property
+    def moves(self) -> set[str]:
+        """The moves that are under way."""
+        return set(self._all)
+
+    async def take_over(self) -> None:
+        """Await the verdict on the previous ssid's ready arrivals; end its other arrivals.
+
+        The bodies have been found.
+        """
+        capacity.DIRECTORY.mkdir(mode=0o700, exist_ok=True)
+        lost = []
+        for directory in capacity.DIRECTORY.iterdir():
+            arrival = Arrival.find(directory)
+            if arrival is None:
+                lost.append(directory)
+                continue
+            body = self._bodies.get(arrival.spec.ghost)
+            arrival.body = body if body and body.is_new else None
+            self._add(arrival)
+            self._tasks.spawn(self._await_verdict(arrival))
+        for body in self._bodies.arriving:
+            if not any(arrival.body is body for arrival in self._all.values()):
+                # The body must end before the process can arrive again.
+                await self._end_body(body)
+        for directory in lost:
+            if (directory / GIVEN_UP).exists():
+                self._lost.append(directory.name)
+            await self._end_helpers(directory.name)
+            shutil.rmtree(directory, ignore_errors=True)
+        self._ready.set()
+
+    def _add(self, arrival: Arrival) -> None:
+        self._all[arrival.move] = arrival
+        self._barrier.moves[arrival.move] = lambda question, number, asker: self._on_question(
+            arrival, question, number, asker
+        )
+
+    async def _await_verdict(self, arrival: Arrival) -> None:
+        await self._on_verdict(arrival, continues=await ask_verdict(self._rpc, arrival))
+
+    async def _on_verdict(self, arrival: Arrival, *, continues: bool) -> None:
+        if not continues:
+            arrival.reach(Stage.REFUSED)
+        await arrival.wait_settled()
+        await self._end(arrival, continues=continues)
+
+    async def _answer_arrive(self, request: messages.Arrive, call: Call) -> None:
+        move = request.move
+        if not move.isalnum():
+            raise SsiError(f"a move called {move!r:.60}")
+        await self._ready.wait()
+        self._rpc.check_stays()
+        await criu.learn_kernel()
+        lazy = request.mode == TransferMode.LATER
+        capacity.check(request.pages, self._pagers.count_missing(), lazy=lazy)
+        directory = await capacity.make(move)
+        try:
+            spec = await self._receive(request, call, directory)
+            self._rpc.check_stays()
+        except BaseException:
+            shutil.rmtree(directory, ignore_errors=True)
+            raise
+        arrival = Arrival(directory, call.node, spec, lazy=lazy)
+        self._add(arrival)
+        # Not in the caller's task: the connection to the caller may break meanwhile.
+        arrival.settling = self._tasks.spawn(self._settle(arrival))
+        # The task may have no caller left to receive its exception.
+        arrival.settling.add_done_callback(lambda task: task.cancelled() or task.exception())
+        await asyncio.shield(arrival.settling)
+
+    async def _settle(self, arrival: Arrival) -> None:
+        """Restore and hold the process, and record the arrival; raises CannotMove."""
+        self._tasks.spawn(self._await_verdict(arrival))
+        pid, spec = arrival.pid, arrival.spec
+        try:
+            faults.hit("arrival-begun")
+            rewrite.set_clocks(arrival.directory, spec.clocks.now())
+            await self._locks.check(spec.locks)
+            self._connections.expect(arrival.move, spec.sockets, arrival.source)
+            # CRIU looks at the process in /proc.
+            self._locator.arriving.add(pid)
+            await self._locator.notify_move(pid)
+            # A stand-in would reap a child that ends after the placeholders are chosen.
+            async with self._standing.holding_children(arrival):
+                await self._restore_with_children(arrival)
+            arrival.save()
+            faults.hit("arrival-ready", arrival.criu_pid)
+        except BaseException:
+            await self._end(arrival, continues=False)
+            raise
+
+    async def _restore_with_children(self, arrival: Arrival) -> None:
+        """Restore and hold the process in the place that this node has; raises CannotMove."""
+        pid, spec = arrival.pid, arrival.spec
+        try:
+            away = await self._family.expect(pid, spec.children, arrival.directory)
+        except OSError as error:
+            raise criu.CannotMove(error.strerror or "its children have no place") from error
+        highest = max(rewrite.find_highest(arrival.directory), *(child.pid for child in away), 0)
+        # Threads and children of the process may have PIDs of any node.
+        with any_pid(self._locator.node, highest):
+            if ghost := self._ghosts.find(pid):
+                await self._standing.restore(arrival, ghost)
+            elif spec.home == self._locator.node:
+                raise criu.CannotMove("its ghost has been killed")
+            elif not await self._locator.stand_ins.make_room(pid):
+                await self._standing.restore_for_stand_in(arrival)
+            else:
+                await self._restore(arrival)
+
+    async def _receive(self, request: messages.Arrive, call: Call, directory: Path) -> Spec:
+        """Receive images and pages into a directory; return the process's description."""
+        mode, ghost = request.mode, self._ghosts.find(request.pid)
+        takes_place = ghost is not None and ghost.kind == Kind.PLACEHOLDER
+        try:
+            with landing.Landing(self._locator.node, call.node) as place:
+                await call.send(messages.Expected(place.describe(), takes_place))
+                connection = await place.accept()
+            with connection:
+                if mode == TransferMode.LATER:
+                    await transfer.alone(connection, transfer.receive_images, directory)
+                else:
+                    own, apart = request.own, mode == TransferMode.AT_ONCE
+                    receive = functools.partial(transfer.receive_all, expected=own, apart=apart)
+                    came = await transfer.alone(connection, receive, directory)
+                    logger.info(
+                        "move %s: %d pages in %.4f s, the first after %.4f s",
+                        directory.name, came.pages, came.seconds, came.read,
+                    )  # fmt: skip
+                spec = await call.receive(Spec)
+                if spec is None:
+                    raise ProtocolError("a move without a description")
+                if mode == TransferMode.LATER:
+                    self._pagers.start(directory, spec.pid, call.node, connection)
+        except OSError as error:
+            raise criu.CannotMove(f"node{self._locator.node} gets no images: {error}") from error
+        return spec
+
+    # -- to a node without a ghost or stand-in of the process ------------------------------------
+
+    async def _restore(self, arrival: Arrival) -> None:
+        """Restore and hold the process; raises CannotMove."""
+        arrival.body = body = self._bodies.expect(arrival.make_body(self._bodies))
+        try:
+            program, above = await self._find_place(arrival, body)
+            with criu.opened(arrival.directory) as (fds, numbers):
+                await self._bodies.run_program(
+                    body, program, above, dict(zip(numbers, fds, strict=True))
+                )
+            if body.pid != arrival.pid:
+                raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
+            await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
+        except (OSError, SsiError) as error:
+            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
+
+    async def _find_place(self, arrival: Arrival, body: Body) -> tuple[Program, StandIn | None]:
+        """Return the program that becomes the process, and the stand-in that is its parent."""
+        spec = arrival.spec
+        leads = spec.session == spec.pid
+        group = LEADS if spec.group == spec.pid else spec.group
+        parents = [spec.parent, *spec.ancestors]
+        session = spec.parent if leads else spec.session
+        above = await self._bodies.place(body, parents, session, group)
+        if leads or above is None:
+            rewrite.take_place(arrival.directory, spec.pid, spec.pid)
+            return dataclasses.replace(arrival.program, session=True, group=LEADS), above
+        if group != LEADS and session_of(above.pid) != session:
+            # A stand-in keeps the session for which it was made, and the group is not there.
+            group = group_of(above.pid)
+        rewrite.take_place(
+            arrival.directory, spec.pid if group == LEADS else group, session_of(above.pid)
+        )
+        return dataclasses.replace(arrival.program, session=False, group=group), above
+
+    # -- the end of an arrival ------------------------------------------------------------------
+
+    async def _end(self, arrival: Arrival, *, continues: bool) -> None:
+        """Let the process run, or kill the process; only the first call counts."""
+        if arrival.ending is None:
+            # Not in a caller's task: the connection to the caller may break meanwhile.
+            arrival.ending = self._tasks.spawn(self._carry_out_end(arrival, continues=continues))
+        await asyncio.shield(arrival.ending)
+
+    async def _carry_out_end(self, arrival: Arrival, *, continues: bool) -> None:
+        if continues:
+            # The requester of the move need not wait for the rest, and CRIU takes the CPU as
+            # soon as CRIU has the verdict.
+            self._tasks.spawn(self._send_runs(arrival))
+            await asyncio.sleep(0)
+        body = arrival.body
+        self._locator.arriving.discard(arrival.pid)
+        if arrival.stood:
+            arrival.stood.close()
+        if continues and body:
+            self._bodies.begin(body)
+        if continues:
+            await self._connections.begin(arrival.move)
+        arrival.reach(Stage.CONTINUES if continues else Stage.ENDS)
+        await self._relays.begin(arrival.move, continues=continues)
+        faults.hit("arrival-ended", arrival.criu_pid)
+        # The record must stay for the next ssid until CRIU has the verdict.
+        if arrival.restorer:
+            if not continues:
+                arrival.restorer.kill()
+            await arrival.restorer.wait_end()
+        if continues:
+            self._locator.notify_arrival(arrival.pid, arrival.source)
+        else:
+            if body:
+                await self._end_body(body)
+            await self._end_helpers(arrival.move)
+            await self._connections.refuse(arrival.move)
+        self._family.settle(arrival.pid, continues=continues)
+        if arrival.given_up and not continues:
+            self._lost.append(arrival.move)
+            await self._family.report_lost(arrival.pid, arrival.source)
+        del self._all[arrival.move]
+        self._barrier.moves.pop(arrival.move, None)
+        shutil.rmtree(arrival.directory, ignore_errors=True)
+
+    async def _send_runs(self, arrival: Arrival) -> None:
+        with contextlib.suppress(SsiError):
+            await self._rpc.ask(arrival.source, messages.Runs(arrival.move))
+
+    async def _end_helpers(self, move: str) -> None:
+        """Kill the pager and the lock takers of a process that has ended without running here."""
+        self._pagers.kill(move)
+        await asyncio.to_thread(end_takers, move)
+
+    async def _end_body(self, body: Body) -> None:
+        """Kill and drop a body that will not run here."""
+        if body.pid and body.status is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(body.pid, signal.SIGKILL)
+            await self._bodies.wait_end(body)
+        self._bodies.apply(body, on_drop)
+
+    async def _on_question(
+        self, arrival: Arrival, question: Question, number: int, asker: int
+    ) -> Answer:
+        if question == Question.READY:
+            arrival.reach(Stage.READY)
+            await arrival.wait(Stage.CONTINUES)
+            continues = arrival.stage == Stage.CONTINUES and await arrival.has_locks()
+            return Answer(Verdict.CONTINUE if continues else Verdict.KILL)
+        if arrival.stage < Stage.CONTINUES:
+            if question == Question.CRIU and not arrival.restorer:
+                self._watch_restorer(arrival, asker)
+                faults.hit("arrival-restoring", asker)
+                return Answer(Verdict.CONTINUE)
+            if question == Question.FILE:
+                return await self._give_file(arrival, number, asker)
+            if question == Question.LOCK:
+                arrival.takers.append(Watched(number))
+                return Answer(Verdict.CONTINUE)
+        if asker == arrival.pid:
+            return await self._standing.on_question(arrival, question, number)
+        return Answer(Verdict.REFUSED)
+
+    async def _give_file(self, arrival: Arrival, entry: int, asker: int) -> Answer:
+        file = next((one for one in arrival.spec.files if one.entry == entry), None)
+        if file is None:
+            return Answer(Verdict.REFUSED)
+        try:
+            if file.opened:
+                fd = await asyncio.to_thread(open_on_root, file.opened, asker)
+            else:
+                fd = await self._open(arrival, file)
+        except OSError as error:
+            # A repeated request would fail as well.
+            logger.warning("move %s: file %d: %s", arrival.move, entry, error)
+            return Answer(Verdict.REFUSED)
+        return Answer(Verdict.CONTINUE, fd)
+
+    def _watch_restorer(self, arrival: Arrival, pid: int) -> None:
+        arrival.restorer = restorer = Watched(pid)
+
+        async def watch() -> None:
+            await restorer.ended.wait()
+            arrival.reach(Stage.FAILED)
+
+        self._tasks.spawn(watch())
+
+    async def _open(self, arrival: Arrival, file: File) -> int:
+        """Return a descriptor for an open file of the process."""
+        flags = file.flags & (os.O_ACCMODE | os.O_NONBLOCK)
+        saved = path_of(arrival.directory, file.entry)
+        if (stood := arrival.stood) and stood.has(file):
+            own = stood.kept[file.fd]
+            return await self._relays.bring_home(own, saved, flags) if file.relay else os.dup(own)
+        if file.process:
+            return await self._device.open(file.process, flags)
+        owner, is_own = arrival.body, file.ghost == arrival.spec.ghost
+        if not file.node or (owner is None and is_own):
+            handle = FD_MASK  # this handle leads nowhere: EIO
+            opened = await self._device.open(handle, flags)
+        else:
+            if owner is None or not is_own:
+                owner = self._bodies.link(file.ghost, file.node)
+            handle = self._bodies.handle_of(owner, file.fd)
+            opened = await self._device.open(handle, flags)
+            self._bodies.count(handle)
+        if not file.relay:
+            return opened
+        try:
+            return await self._relays.add(handle, opened, saved, flags)
+        finally:
+            await close_by_thread(opened)
+
+    async def _answer_ready(self, request: messages.AwaitReady, _: Call) -> messages.Readiness:
+        await self._ready.wait()
+        move = request.move
+        if arrival := self._all.get(move):
+            await arrival.wait_settled()
+        is_ready = move in self._all and self._all[move].is_saved
+        return messages.Readiness(is_ready, given_up=move in self._lost)
+
+    async def _answer_end(self, request: messages.EndArrival, _: Call) -> None:
+        await self._ready.wait()
+        if arrival := self._all.get(request.move):
+            await self._on_verdict(arrival, continues=request.continues)

@@ -1,0 +1,384 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Processes that leave this node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import functools
+import logging
+import secrets
+import shutil
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from ssi.common.errors import NodeLost, SsiError
+from ssi.node.base import faults
+from ssi.node.base.caller import Caller
+from ssi.node.base.processes import is_ending, is_fork, read_status
+from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import wait_until
+from ssi.node.cluster.ics import landing
+from ssi.node.cluster.ics.ics import Ics, Stream
+from ssi.node.cluster.ics.server import Call
+from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
+from ssi.node.migration.criu.watched import STILL_S, Fate, wait_first
+from ssi.node.migration.memory import pagers
+from ssi.node.migration.move import messages
+from ssi.node.migration.move.departure import Departure, Stage
+from ssi.node.migration.move.descriptors import Files, find_shared
+from ssi.node.migration.move.dumps import DIRECTORY, STAYS, Dumps
+from ssi.node.migration.move.handover import Handover
+from ssi.node.migration.obstacles import threads
+from ssi.node.migration.obstacles.obstacles import Obstacles, check_right, raise_refusal
+from ssi.node.objects.connections.connections import Connections
+from ssi.node.process.family import Family, list_children
+from ssi.node.process.foreign import Foreign
+from ssi.node.process.inquiries import NOBODY, Reply
+from ssi.node.process.lifecycle.body import on_freeze
+from ssi.node.process.messages import ChildLeft
+
+logger = logging.getLogger(__name__)
+
+INSPECTIONS = 3
+EXECUTES_S = 0.5
+"""A child that has not begun its own program by then goes on with its parent's."""
+REMEMBERED_S = 300.0
+"""A caller that has missed the answer to a move repeats its request within this time."""
+TRIES = 3
+CHANGES = 4
+"""A move begins again so many times if the process has changed meanwhile."""
+
+
+class Departures:
+    def __init__(
+        self, foreign: Foreign, family: Family, files: Files, dumps: Dumps, obstacles: Obstacles,
+        connections: Connections, ics: Ics,
+    ) -> None:  # fmt: skip
+        self._foreign = foreign
+        self._connections = connections
+        self._obstacles = obstacles
+        self._rpc = family.rpc
+        self._locator = family.locator
+        self._bodies = family.locator.bodies
+        self._family = family
+        self._files = files
+        self._handover = Handover(family, files, connections)
+        self._dumps = dumps
+        self._ics = ics
+        self._wanted: set[int] = set()
+        """Processes for whose move a caller waits."""
+        self._ready = asyncio.Event()
+        """Set when the departures of the previous ssid are known."""
+        self._all: dict[str, Departure] = {}
+        self._asked: dict[str, asyncio.Task[Reply]] = {}
+        """Requested moves: a caller that repeats a request has missed the answer."""
+        self._pass_on = foreign.pass_on(self._answer_move)
+        self._tasks = Tasks()
+        ics.serve(
+            ChildLeft.answered_by(self._answer_child_left),
+            messages.AwaitVerdict.answered_by(self._answer_depart_end),
+            messages.Runs.answered_by(self._answer_runs),
+            messages.Move.answered_by(self._answer_once),
+        )
+
+    @property
+    def moves(self) -> set[str]:
+        """The moves that are under way."""
+        return set(self._all)
+
+    def is_leaving(self, pid: int) -> bool:
+        """Return whether a move of a process of this node is under way."""
+        return pid in self._wanted
+
+    # -- requests for a move ---------------------------------------------------------------------
+
+    async def move(self, pid: int, target: int, caller: Caller, *, whole: bool = False) -> None:
+        """Move a process of any node to `target`; raises SsiError with the reason for a failure.
+
+        With `whole` the process waits on the target for all its memory, however large.
+        """
+        request, reply = messages.Move(pid, target, caller, secrets.token_hex(8), whole), NOBODY
+        for _ in range(TRIES):
+            reply = await self._foreign.ask_where(request)
+            # The process may have left the asked node, whose ssid died before answering.
+            if reply.error != errno.ESRCH or await self._foreign.find(pid) is None:
+                break
+        raise_refusal(pid, reply)
+
+    async def _answer_once(self, request: messages.Move, call: Call) -> Reply:
+        """Move the process only once, even if the connection to the caller breaks."""
+        once = request.once
+        if once not in self._asked:
+            self._asked[once] = move = asyncio.ensure_future(self._pass_on(request, call))
+            later = asyncio.get_running_loop().call_later
+            move.add_done_callback(lambda _: later(REMEMBERED_S, self._asked.pop, once))
+        return await asyncio.shield(self._asked[once])
+
+    async def _answer_move(self, request: messages.Move) -> Reply:
+        pid = request.pid
+        try:
+            await self._ready.wait()
+            # An arriving process that is still held would look like a process born here.
+            await self._bodies.wait_for(
+                lambda: not any(body.is_new and body.pid == pid for body in self._bodies)
+            )
+            check_right(pid, request.caller)
+            await self._move_alone(pid, request.target, whole=request.whole)
+        except (ProcessLookupError, FileNotFoundError) as error:
+            if is_ending(pid):
+                return NOBODY
+            # Another object was gone: the answer must not say that the process is gone.
+            logger.exception("process %d stays", pid)
+            return Reply(errno.EAGAIN, text=f"the process could not be looked at: {error!r}")
+        except SsiError as error:
+            logger.info("process %d stays: %s", pid, error)
+            number = errno.EHOSTDOWN if isinstance(error, NodeLost) else errno.EIO
+            if isinstance(error, CannotMove):
+                number = error.number
+            return Reply(number, text=str(error))
+        return Reply()
+
+    async def _move_alone(self, pid: int, target: int, *, whole: bool) -> None:
+        """Move a process unless the process is moving already."""
+        if pid in self._wanted:
+            raise CannotMove("the process is being moved already", number=errno.EALREADY)
+        self._wanted.add(pid)
+        try:
+            for before in [one for one in self._all.values() if one.pid == pid]:
+                # The process has come back since that move, or an earlier ssid began that move.
+                await before.wait(Stage.STAYED)
+                if before.resumed and before.continues and before.target == target:
+                    return
+            if target != self._locator.node:
+                await self._move_patiently(pid, target, whole=whole)
+        finally:
+            self._wanted.discard(pid)
+
+    async def _move_patiently(self, pid: int, target: int, *, whole: bool) -> None:
+        """Move a process, and begin again if the process has changed meanwhile."""
+        for _ in range(CHANGES):
+            try:
+                return await self._move(pid, target, whole=whole)
+            except Changed as error:
+                logger.info("process %d: %s; the move begins again", pid, error)
+        return await self._move(pid, target, whole=whole)
+
+    async def _move(self, pid: int, target: int, *, whole: bool) -> None:
+        """Return when the process runs on the target; raises CannotMove, ProcessLookupError."""
+        departure = await self._begin(pid, target, whole=whole)
+        moving = self._tasks.spawn(self._carry(departure))
+        await wait_first([asyncio.shield(moving), departure.wait(Stage.RUNS)])
+        if departure.continues and not moving.done():
+            # The caller need not wait for the remaining steps.
+            return
+        try:
+            await moving
+        except CannotMove as error:
+            if departure.dump.fate != Fate.GONE:
+                raise
+            # CRIU's errors about a process that has ended meanwhile are useless.
+            raise ProcessLookupError(pid) from error
+
+    # -- until the process is held ---------------------------------------------------------------
+
+    async def _begin(self, pid: int, target: int, *, whole: bool) -> Departure:
+        """Load CRIU for the process, unless an obstacle prevents the move; raises CannotMove."""
+        if not self._rpc.is_alive(target):
+            raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
+        if threads.has_lost_first(pid):
+            # The later steps would take such a process for ended.
+            raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
+        await self._dumps.make_ready(pid)
+        dump = self._dumps.load(pid, pagers.choose_mode(pid, whole=whole))
+        departure = Departure(dump, target, self._bodies.find(pid))
+        self._all[departure.move] = departure
+        return departure
+
+    def _end(self, departure: Departure) -> None:
+        del self._all[departure.move]
+        if departure.body:
+            self._bodies.apply(departure.body, on_freeze, leaves=False)
+        self._tasks.spawn(self._files.relays.settle(departure.move, left=departure.continues))
+        departure.reach(Stage.LEFT if departure.continues else Stage.STAYED)
+
+    async def _carry(self, departure: Departure) -> None:
+        """Move the process; raises SsiError, ProcessLookupError if the process stays."""
+        pid, target = departure.pid, departure.target
+        logger.info("move %s: process %d to node%d", departure.move, pid, target)
+        # Meanwhile the target prepares for the process, and CRIU loads.
+        inspecting = asyncio.ensure_future(self._inspect(departure))
+        inspecting.add_done_callback(lambda task: task.cancelled() or task.exception())
+        try:
+            async with self._reach(departure) as (stream, connection):
+                await inspecting
+                await self._carry_out(departure, stream, connection)
+            logger.info("move %s: seconds: %s", departure.move, departure.dump.format_times())
+        except SsiError:
+            # An obstacle tells the user more than an unreachable node does.
+            await inspecting
+            raise
+        finally:
+            inspecting.cancel()
+            await self._dumps.end(departure.dump)
+            if not departure.continues:
+                await self._connections.stay(departure.move)
+            self._end(departure)
+            await self._locator.notify_move(pid)
+
+    async def _inspect(self, departure: Departure) -> None:
+        """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
+        inspections = 1
+        while found := await self._obstacles.find(departure.pid):
+            if inspections == INSPECTIONS or not await _have_executed(departure.pid):
+                raise CannotMove("; ".join(found), number=errno.EBUSY)
+            inspections += 1
+        self._handover.check_parent(departure)
+        if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
+            # The ghost becomes the process through a set-user-ID root program.
+            raise CannotMove("the process may get no new privileges, and so cannot come home")
+
+    @contextlib.asynccontextmanager
+    async def _reach(
+        self, departure: Departure
+    ) -> AsyncIterator[tuple[Stream[None], socket.socket]]:
+        """Announce the process to the target; yield the ICS call and a connection for bytes."""
+        pid = departure.pid
+        request = messages.Arrive(
+            departure.move, pid, departure.dump.mode, pagers.count_pages(pid), pagers.count_own(pid)
+        )
+        async with self._ics.call(departure.target, request) as stream:
+            expected = await stream.receive(messages.Expected)
+            if expected is None:
+                await stream.answer()
+                raise CannotMove(f"node{departure.target} does not expect the process")
+            departure.takes_place = expected.takes_place
+            try:
+                connection = await landing.connect(
+                    self._locator.node, departure.target, expected.landing
+                )
+            except OSError as error:
+                raise CannotMove(f"node{departure.target} is out of reach: {error}") from error
+            with connection:
+                yield stream, connection
+
+    async def _carry_out(
+        self, departure: Departure, stream: Stream[None], connection: socket.socket
+    ) -> None:
+        """Dump the process, and have the target restore the process; raises CannotMove."""
+        dump = departure.dump
+        if waiting := await self._connections.close(departure.move, departure.pid):
+            raise CannotMove(
+                f"the process has not accepted {waiting} connections", number=errno.EAGAIN
+            )
+        dump.prepare = functools.partial(self._inspect_frozen, departure)
+        dump.begin(connection)
+        refused = asyncio.ensure_future(stream.answer())
+        is_dumped = False
+        try:
+            faults.hit("departure-begun", dump.criu.pid)
+            await dump.wait_dumped(refused)
+            is_dumped = True
+            faults.hit("departure-dumped", dump.criu.pid)
+            await self._handover.hand_over(departure, stream, connection)
+        finally:
+            dump.decide(STAYS)
+            if dump.mode == TransferMode.LATER or not is_dumped:
+                # CRIU may be waiting for the receiver of the pages, and so may the page server.
+                with contextlib.suppress(OSError):
+                    connection.shutdown(socket.SHUT_RDWR)
+            await dump.criu.wait_end()
+
+    async def _inspect_frozen(self, departure: Departure) -> None:
+        """Find the facts on which the move rests, and hold the packets back; raises CannotMove.
+
+        The process ran after the first inspection. A frozen process shares nothing new, so CRIU
+        reads the final state of each object that is private now. Another object may look private
+        later, when its other users have changed it and gone.
+        """
+        pid = departure.pid
+        if departure.body and not departure.dump.is_decided:
+            self._bodies.apply(departure.body, on_freeze, leaves=True)
+        if found := await self._obstacles.find(pid, tracer=departure.dump.criu.pid):
+            raise Changed("; ".join(found), number=errno.EBUSY)
+        departure.shared = await asyncio.to_thread(find_shared, pid)
+        # Nothing would release the packets of a move that has ended during the inspection.
+        if departure.dump.is_decided:
+            raise CannotMove("the move has ended")
+        try:
+            self._connections.hold(departure.move, pid)
+        except OSError as error:
+            raise Changed(f"its connections: {error}", number=errno.EAGAIN) from error
+
+    # -- departures that an earlier ssid began ---------------------------------------------------
+
+    async def settle(self) -> None:
+        """Wait until all pending tasks are done."""
+        await self._tasks.wait()
+
+    async def take_over(self) -> None:
+        """Finish the previous ssid's departures; a process not ready on its target stays here."""
+        DIRECTORY.mkdir(mode=0o700, exist_ok=True)
+        for directory in DIRECTORY.iterdir():
+            if departure := Departure.find(directory, self._bodies):
+                departure.children = self._family.list_children(departure.pid)
+                self._dumps.add(departure.dump)
+                self._all[departure.move] = departure
+                self._tasks.spawn(self._finish(departure))
+            elif not self._dumps.has(directory):
+                self._tasks.spawn(_remove(directory))
+        moving = [departure.body for departure in self._all.values()]
+        for body in set(self._bodies).difference(moving):
+            self._bodies.apply(body, on_freeze, leaves=False)
+        self._ready.set()
+
+    async def _finish(self, departure: Departure) -> None:
+        try:
+            await self._handover.run(departure)
+        except SsiError as error:
+            logger.warning("move %s: %s", departure.move, error)
+        finally:
+            if not departure.continues:
+                await self._connections.stay(departure.move)
+            self._dumps.forget(departure.dump)
+            self._end(departure)
+
+    # -- calls from other nodes ------------------------------------------------------------------
+
+    async def _answer_child_left(self, request: ChildLeft, _: Call) -> None:
+        """Note a child's new place once its parent rests: a move has its own list of children."""
+        await self._ready.wait()
+        while moving := [one for one in self._all.values() if one.pid == request.parent]:
+            await moving[0].wait(Stage.STAYED)
+        self._family.on_child_left(request.parent, request.pid, request.home)
+
+    async def _answer_depart_end(self, request: messages.AwaitVerdict, _: Call) -> bool:
+        await self._ready.wait()
+        departure = self._all.get(request.move)
+        if departure:
+            await departure.wait(Stage.STAYED)
+        return bool(departure and departure.continues)
+
+    async def _answer_runs(self, request: messages.Runs, _: Call) -> None:
+        departure = self._all.get(request.move)
+        if departure and departure.continues:
+            await self._locator.notify_move(departure.pid)
+            departure.reach(Stage.RUNS)
+
+
+async def _remove(directory: Path) -> None:
+    """Remove images that CRIU may still be writing; CRIU learns later that the move is off."""
+
+    def is_removed() -> bool:
+        shutil.rmtree(directory, ignore_errors=True)
+        return not directory.exists()
+
+    await wait_until(is_removed, timeout_s=STILL_S)
+
+
+async def _have_executed(parent: int) -> bool:
+    """Wait until children have begun their programs: before that they share all descriptors."""
+    forks = [pid for pid in list_children(parent) if is_fork(pid)]
+    return await wait_until(lambda: not any(map(is_fork, forks)), timeout_s=EXECUTES_S)

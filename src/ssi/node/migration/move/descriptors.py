@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The descriptors of a process that leaves.
+
+Some descriptors stay on the source: with the ghost at home, with a remnant on another node. The
+process uses these descriptors from the target.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import errno
+import os
+import select
+import signal
+import socket
+import stat
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+
+from ssi.common.nodes import MAX_NODE
+from ssi.common.wire import Message
+from ssi.node.migration.criu import rewrite
+from ssi.node.migration.criu.barrier import LONGEST_ANSWER, make_ghost
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.criu.rewrite import FileType
+from ssi.node.migration.files import unlinked
+from ssi.node.migration.move.spec import File
+from ssi.node.migration.obstacles import sockets
+from ssi.node.objects.relay.relays import Relays
+from ssi.node.objects.relay.saved import Saved, pass_descriptors, path_of
+from ssi.node.porter.frames import Kind
+from ssi.node.porter.opened import kind_of
+from ssi.node.process import positions
+from ssi.node.process.bodies import FD_MASK
+from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, is_same, list_open
+from ssi.node.process.device import PATH, Device, duplicated
+from ssi.node.process.jobcontrol import list_people
+from ssi.node.process.lifecycle.body import Body, Phase
+from ssi.node.process.location import Locator
+
+STAYS = frozenset({FileType.TTY, FileType.FIFO, FileType.EXTERNAL})
+"""Files of these types stay with the ghost, where the process was started."""
+STAYS_SHARED = frozenset({FileType.PIPE, FileType.UNIX, FileType.REGULAR})
+"""So does a pipe that other processes have open too, and a socket whose other end another process
+has. The target opens a file with a shared position on the root, with that position."""
+
+
+@dataclasses.dataclass(slots=True)
+class Sorted:
+    """The descriptors of a process that leaves."""
+
+    kept: list[int] = dataclasses.field(default_factory=list)
+    """The descriptors that stay with the ghost or remnant here."""
+    halves: list[int] = dataclasses.field(default_factory=list)
+    """The kept descriptors that are sockets."""
+    files: list[File] = dataclasses.field(default_factory=list)
+    """The files that the plugin is to open on the target."""
+    owners: dict[str, Body] = dataclasses.field(default_factory=dict)
+    """The remnants on other nodes whose descriptors the process uses, by their ids."""
+
+
+class Files:
+    """The descriptors of this node's processes."""
+
+    def __init__(self, locator: Locator, device: Device, relays: Relays) -> None:
+        self._locator = locator
+        self._device = device
+        self.relays = relays
+
+    async def sort(
+        self, pid: int, body: Body | None, directory: Path, keeper: str, shared: Collection[int]
+    ) -> Sorted:
+        """Sort the descriptors of a process, and rewrite its images in `directory` to match.
+
+        The ghost with the id `keeper` gets the descriptors that stay; `shared` is the result of
+        `find_shared`. Raises CannotMove.
+        """
+        entries: set[int] = set()
+        found = Sorted()
+        files = rewrite.list_files(directory)
+        halves = {fd for fd in shared if files[fd][1] == FileType.UNIX}
+        for fd, (entry, kind) in files.items():
+            if entry in entries or not (kind in STAYS or (kind in STAYS_SHARED and fd in shared)):
+                continue
+            entries.add(entry)
+            flags, differs = flags_of(pid, fd), Message()
+            if kind == FileType.REGULAR:
+                one = await asyncio.to_thread(describe_one, pid, fd, flags)
+                differs = {"ghost": "", "opened": one} if one.path else {}
+            elif kind == FileType.EXTERNAL:
+                differs = await self._describe_handle(pid, body, fd, found)
+            elif fd in halves:
+                image = path_of(directory, entry)
+                differs = await self._describe_half(pid, body, fd, found, image)
+            file = File(entry, self._locator.node, keeper, fd, flags, relay=fd in halves)
+            file = dataclasses.replace(file, **differs)
+            if file.ghost == keeper and not file.process:
+                found.kept.append(fd)
+                found.halves += [fd] if fd in halves else []
+            found.files.append(file)
+        if len(make_ghost(MAX_NODE, found.kept, range(signal.NSIG)).pack()) > LONGEST_ANSWER:
+            raise CannotMove(
+                f"the process has too many descriptors that would stay here: {len(found.kept)}",
+                number=errno.EBUSY,
+            )
+        unlinked.keep_mapped(directory, entries)
+        rewrite.make_external(directory, entries)
+        return found
+
+    async def _describe_handle(
+        self, pid: int, body: Body | None, fd: int, found: Sorted
+    ) -> Message:
+        """Return the fields of File that say where a descriptor of a device leads."""
+        try:
+            handle = await self._device.find_handle(pid, fd)
+        except OSError as error:
+            # A terminal, say.
+            if error.errno == errno.ENXIO:
+                return {}
+            raise CannotMove(f"its descriptor {fd} is of a device of this node") from error
+        if kind_of(handle) == Kind.PROCESS:
+            return {"process": handle}
+        return self._find_owner(handle, body, found)
+
+    async def _describe_half(
+        self, pid: int, body: Body | None, fd: int, found: Sorted, path: Path
+    ) -> Message:
+        """Return where the far end of a socket is, and write the socket's state to `path`."""
+        with _open_socket(pid, fd) as near:
+            inode = os.fstat(near.fileno()).st_ino
+            halves = sockets.ask_unix(inode).halves
+            relay = self.relays.find(inode)
+            owner = self._find_owner(relay.handle, body, found) if relay and relay.handle else {}
+            try:
+                if relay and owner:
+                    await self.relays.freeze(relay, path, near, halves)
+                else:
+                    Saved.of(near, halves).write(path)
+            except OSError as error:
+                raise CannotMove(f"its descriptor {fd}: {error.strerror}") from error
+        return owner
+
+    def _find_owner(self, handle: int, body: Body | None, found: Sorted) -> Message:
+        """Return the owner of a handle's object; nothing if the descriptor stays here."""
+        try:
+            owner, theirs = self._locator.bodies.of(handle)
+        except OSError:
+            # The handle leads nowhere, on the target as here.
+            return {"fd": handle & FD_MASK, "node": 0, "ghost": ""}
+        if owner.phase is Phase.LINK:
+            found.owners[owner.id] = owner
+        elif owner is not body:
+            # The handle belongs to another body, such as a parent that forked the process here.
+            return {}
+        return {"fd": theirs, "node": owner.home, "ghost": owner.id}
+
+    async def list_left(self, pid: int, owner: Body) -> list[int]:
+        """Return the descriptors of `owner` that local processes other than `pid` have open."""
+        found = set()
+        others = set(list_people()) - self._locator.hidden - {pid}
+        for other, fd in await asyncio.to_thread(_list_remote, others):
+            with contextlib.suppress(OSError):
+                handle = await self._device.find_handle(other, fd)
+                if kind_of(handle) == Kind.FILE:
+                    body, theirs = self._locator.bodies.of(handle)
+                    found |= {theirs} if body is owner else set()
+        return sorted(found | self.relays.list_used(owner))
+
+
+def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
+    """Make the sending of a descriptor fail for these sockets of a ghost or remnant."""
+    for fd in halves:
+        with contextlib.suppress(OSError), _open_socket(pid, fd) as far:
+            pass_descriptors(far.fileno(), passes=False)
+
+
+def _open_socket(pid: int, fd: int) -> socket.socket:
+    with duplicated(pid, fd) as mine:
+        return socket.socket(fileno=os.dup(mine))
+
+
+def _list_remote(pids: Collection[int]) -> list[tuple[int, int]]:
+    """Return the descriptors of the remote device that processes have."""
+    return [(pid, fd) for pid in pids for fd, name in list_open(pid) if name == PATH]
+
+
+def find_shared(pid: int) -> set[int]:
+    """Return the descriptors of a frozen process whose state other processes can change.
+
+    These are shared pipes, sockets with a foreign peer, and files with a shared position.
+    """
+    pipes: dict[str, list[int]] = {}
+    inodes: dict[int, int] = {}
+    files = []
+    for fd, name in list_open(pid):
+        status = Path(f"/proc/{pid}/fd/{fd}").stat()
+        if name.startswith("pipe:"):
+            pipes.setdefault(name, []).append(fd)
+        elif name.startswith("socket:"):
+            inodes[fd] = status.st_ino
+        elif stat.S_ISREG(status.st_mode):
+            files.append(fd)
+    sharers = find_sharers(pid, [*files, *(fds[0] for fds in pipes.values())])
+    found = set(_find_halves(inodes))
+    for fds in pipes.values():
+        if sharers[fds[0]] or _has_foreign_end(pid, fds):
+            found.update(fds)
+    for fd in files:
+        if any(is_same(pid, fd, *other) for other in sharers[fd]) or positions.find_of(pid, fd):
+            found.add(fd)
+    return found
+
+
+def _has_foreign_end(pid: int, fds: Sequence[int]) -> bool:
+    """Return whether a pipe has an open end that is not among these descriptors.
+
+    The kernel also counts an end that no process shows, such as one in transit in a socket.
+    """
+    modes = {flags_of(pid, fd) & os.O_ACCMODE for fd in fds}
+    if modes not in ({os.O_RDONLY}, {os.O_WRONLY}):
+        return False
+    with duplicated(pid, fds[0]) as mine:
+        closed = select.poll()
+        closed.register(mine, select.POLLHUP | select.POLLERR)
+        return not closed.poll(0)
+
+
+def _find_halves(inodes: dict[int, int]) -> Iterator[int]:
+    """Yield the descriptors of sockets whose other end another process has."""
+    own = set(inodes.values())
+    return (fd for fd, inode in inodes.items() if sockets.ask_unix(inode).is_half(own))

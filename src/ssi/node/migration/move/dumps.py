@@ -1,0 +1,214 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Processes that CRIU dumps, and holds until ssid gives a verdict."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import enum
+import os
+import secrets
+import shutil
+import socket
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+from ssi.node.base import faults
+from ssi.node.base.processes import read_status, reap, start_of
+from ssi.node.base.waiting import wait_until
+from ssi.node.migration.criu import criu
+from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
+from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
+from ssi.node.migration.criu.watched import CriuKilled, Fate, Watched, find_fate, spent, wait_first
+from ssi.node.migration.files.locks import end_takers
+from ssi.node.migration.memory.pagers import Pagers
+from ssi.node.migration.move.stages import Progress
+
+DIRECTORY = Path("/run/ssi/departures")
+DONE = "done"
+"""A file among the images: CRIU has carried out the verdict."""
+
+TRACED_S = 5.0
+
+STAYS = Answer(Verdict.CONTINUE)
+"""The answer to CRIU for a process that goes on here."""
+
+
+class Stage(enum.IntEnum):
+    RUNS = enum.auto()
+    """CRIU is loaded, and waits for a connection for the images."""
+    BEGUN = enum.auto()
+    """The connection exists."""
+    DUMPED = enum.auto()
+    """The images are written, and the process is held."""
+    HOLDS = enum.auto()
+    """CRIU is to see to it that the process ends, should CRIU be killed."""
+    HELD = enum.auto()
+    """CRIU has confirmed that the process ends with CRIU."""
+    DECIDED = enum.auto()
+    """ssid gives CRIU the verdict on the process."""
+    DONE = enum.auto()
+    """CRIU has carried out the verdict, or has failed to."""
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class Dump(Progress):
+    pid: int
+    start_time: int
+    """When the process began."""
+    directory: Path
+    """The directory of the images."""
+    criu: Watched
+    """CRIU, from its start."""
+    mode: TransferMode = TransferMode.BY_CRIU
+    """How the memory of the process travels."""
+    stage: enum.IntEnum = dataclasses.field(default=Stage.RUNS, kw_only=True)
+    line: socket.socket | None = None
+    """The connection for the images."""
+    prepare: Callable[[], Awaitable[None]] | None = None
+    """Called when the process is frozen, before CRIU reads anything; raises CannotMove."""
+    refusal: CannotMove | None = None
+    answer: Answer = STAYS
+    """The verdict on the process, for CRIU."""
+    failure: int = 0
+    """The errno of CRIU's last failure."""
+
+    @property
+    def fate(self) -> Fate:
+        """The fate of the process, once CRIU has let go."""
+        return find_fate(self.pid, self.start_time)
+
+    @property
+    def is_decided(self) -> bool:
+        return self.stage >= Stage.DECIDED
+
+    def begin(self, connection: socket.socket) -> None:
+        """Let CRIU begin the dump and send the memory through `connection`."""
+        self.line = connection
+        self.reach(Stage.BEGUN)
+
+    async def wait_dumped(self, refused: asyncio.Future[Any] | None = None) -> None:
+        """Wait until the images are written; raises CannotMove, or the error of `refused`."""
+        events: list[Awaitable[object]] = [self.criu.ended.wait(), self.wait(Stage.DUMPED)]
+        if refused:
+            events.append(asyncio.shield(refused))
+        progress = await wait_first(events, lambda: spent(self.criu.pid))
+        if refused and not refused.cancel():
+            await refused
+        if not progress:
+            raise CannotMove("CRIU makes no progress")
+        if self.stage < Stage.DUMPED:
+            # A starting CRIU has a child that sleeps for ever if CRIU is killed just then.
+            await asyncio.to_thread(end_takers, self.directory.name)
+            raise self.refusal or CannotMove(criu.read_errors(self.directory))
+        if self.failure:
+            raise CannotMove(f"its memory cannot be sent: {os.strerror(self.failure)}")
+
+    async def hold(self) -> None:
+        """Make the process end if CRIU is killed from now on; raises CannotMove."""
+        self.reach(Stage.HOLDS)
+        await wait_first([self.wait(Stage.HELD), self.criu.ended.wait()])
+        if self.stage < Stage.HELD and self.fate != Fate.GONE:
+            raise CriuKilled
+
+    def decide(self, answer: Answer) -> None:
+        """Give CRIU this verdict, unless CRIU has a verdict already."""
+        if self.stage < Stage.DECIDED:
+            self.answer = answer
+            self.reach(Stage.DECIDED)
+
+    async def on_question(self, question: Question, number: int) -> Answer:
+        if question == Question.BEGIN:
+            await self.wait(Stage.BEGUN)
+            # ssid may have decided that the process stays before there was a connection.
+            if self.line is None:
+                return Answer(Verdict.KILL)
+            return Answer(Verdict.CONTINUE, os.dup(self.line.fileno()))
+        if question == Question.DUMPED:
+            self.failure = max(-number, 0)
+            self.reach(Stage.DUMPED)
+            await self.wait(Stage.HOLDS)
+            return self.answer if self.stage >= Stage.DECIDED else Answer(Verdict.HOLD)
+        if question == Question.HELD:
+            self.reach(Stage.HELD)
+            await self.wait(Stage.DECIDED)
+            return self.answer
+        if question == Question.DONE and faults.hit("departure-followed", self.criu.pid):
+            return Answer(Verdict.CONTINUE)
+        if question == Question.DONE and self.stage < Stage.DONE:
+            if number == 0:
+                (self.directory / DONE).touch()
+            self.failure = -number
+            self.reach(Stage.DONE)
+        return await self._prepare() if question == Question.FROZEN else Answer(Verdict.CONTINUE)
+
+    async def _prepare(self) -> Answer:
+        try:
+            if self.prepare:
+                await self.prepare()
+        except CannotMove as error:
+            self.refusal = error
+        except OSError as error:
+            self.refusal = Changed(f"the process could not be inspected: {error}")
+        return Answer(Verdict.REFUSED if self.refusal else Verdict.CONTINUE)
+
+
+class Dumps:
+    def __init__(self, barrier: Barrier, pagers: Pagers) -> None:
+        self._barrier = barrier
+        self._pagers = pagers
+
+    async def make_ready(self, pid: int) -> None:
+        """Wait until a process has all its memory and no tracer; raises CannotMove."""
+        await self._pagers.wait(pid)
+        # The CRIU of an earlier ssid may just be giving up its dump.
+        await wait_until(lambda: not find_tracer(pid), timeout_s=TRACED_S)
+        await criu.learn_kernel()
+
+    def load(self, pid: int, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
+        """Have CRIU be loaded, and do nothing to a process yet; raises ProcessLookupError."""
+        try:
+            start_time = start_of(pid)
+        except OSError as error:
+            raise ProcessLookupError(pid) from error
+        move = secrets.token_hex(8)
+        directory = DIRECTORY / move
+        directory.mkdir(mode=0o700, parents=True)
+        dump = Dump(
+            pid, start_time, directory, Watched(criu.dump(move, pid, directory, mode)), mode
+        )
+        self.add(dump)
+        return dump
+
+    def has(self, directory: Path) -> bool:
+        """Return whether a directory belongs to a dump that this ssid knows."""
+        return directory.name in self._barrier.moves
+
+    def add(self, dump: Dump) -> None:
+        """Answer the questions of CRIU's plugin about a dump."""
+
+        async def on_question(question: Question, number: int, _: int) -> Answer:
+            if question == Question.DUMPED and number > 0 and dump.stage < Stage.DUMPED:
+                self._pagers.kept.add(number)
+            return await dump.on_question(question, number)
+
+        self._barrier.moves[dump.directory.name] = on_question
+
+    async def end(self, dump: Dump) -> None:
+        """Have CRIU end, and let the process go on if nothing else was decided."""
+        dump.decide(STAYS)
+        await dump.criu.wait_end()
+        reap(dump.criu.pid)
+        self.forget(dump)
+
+    def forget(self, dump: Dump) -> None:
+        """Remove a dump and its images, whether CRIU has ended or not."""
+        dump.decide(STAYS)
+        del self._barrier.moves[dump.directory.name]
+        shutil.rmtree(dump.directory, ignore_errors=True)
+
+
+def find_tracer(pid: int) -> int:
+    """Return the PID of a process's tracer, 0 for none; raises ProcessLookupError."""
+    return int(read_status(pid)["TracerPid"][0])

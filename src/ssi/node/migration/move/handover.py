@@ -1,0 +1,329 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The source's steps of a move, from when the process is held. protocol.py has their order."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import logging
+import os
+import signal
+import socket
+from collections.abc import Awaitable, Callable, Collection
+
+from ssi.common.errors import NodeLost, SsiError
+from ssi.node.base import faults
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import read_stat
+from ssi.node.cluster.ics.ics import Stream
+from ssi.node.migration.criu import rewrite
+from ssi.node.migration.criu.barrier import Answer, Verdict
+from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
+from ssi.node.migration.criu.watched import CriuKilled, Fate, wait_first
+from ssi.node.migration.files import unlinked
+from ssi.node.migration.files.locks import list_locks
+from ssi.node.migration.memory import pagers, transfer
+from ssi.node.migration.move import dumps, messages
+from ssi.node.migration.move.departure import Departure, Plan, Stage
+from ssi.node.migration.move.descriptors import Files, Sorted, refuse_descriptors
+from ssi.node.migration.move.protocol import Step, step
+from ssi.node.migration.move.spec import Spec
+from ssi.node.migration.obstacles import unsupported
+from ssi.node.objects.connections.connections import Connections
+from ssi.node.objects.notices import NoticesMissed
+from ssi.node.process.family import Family
+from ssi.node.process.jobcontrol import list_ancestors, parent_of
+from ssi.node.process.lifecycle.body import Phase, on_leave
+from ssi.node.process.lifecycle.ghost import Ghost, Kind, on_forget
+from ssi.node.process.lifecycle.users import Users
+from ssi.node.process.messages import BodyMoves, FindBody
+
+logger = logging.getLogger(__name__)
+
+Action = Callable[[Departure], Awaitable[None]]
+
+
+def _has_events(pid: int, watches: Collection[int]) -> bool:
+    """Return whether a held process has inotify events, which CRIU does not take along."""
+    with contextlib.suppress(OSError):  # the process has been killed
+        return any(unsupported.has_unread(pid, fd) for fd in watches)
+    return False
+
+
+class Handover:
+    """The source's messages and actions while the process is held."""
+
+    def __init__(self, family: Family, files: Files, connections: Connections) -> None:
+        self._connections = connections
+        self._rpc = family.rpc
+        self._locator = family.locator
+        self._ghosts = family.locator.ghosts
+        self._bodies = family.locator.bodies
+        self._family = family
+        self._files = files
+
+    async def hand_over(
+        self, departure: Departure, stream: Stream[None], connection: socket.socket
+    ) -> None:
+        """Have the target restore and run the held process; raises SsiError."""
+        spec = await self._make_ready(departure)
+        departure.save()
+        await self.run(departure, lambda _: self._offer(departure, spec, stream, connection))
+
+    async def run(self, departure: Departure, offer: Action | None = None) -> None:
+        """Carry out the remaining steps; raises the first error if the process stays."""
+        actions: dict[Step, Action] = {
+            Step.OFFER: offer or self._ask, Step.ASK: self._ask, Step.HOLD: self._hold,
+            Step.REDIRECT: self._redirect, Step.RELEASE: self._release, Step.COMMIT: self._commit,
+            Step.UNDO: self._undo, Step.REFUSE: self._refuse, Step.CHECK: self._check,
+            Step.KILL: self._kill,
+        }  # fmt: skip
+        failure = None
+        while not (before := departure.course).is_over:
+            try:
+                await actions[before.step](departure)
+            except SsiError as error:
+                failure, departure.course = failure or error, step(before, has_succeeded=False)
+            else:
+                departure.course = step(before, has_succeeded=True)
+            if departure.course.resumed != before.resumed:
+                departure.save()
+        if failure or not departure.continues:
+            raise failure or CannotMove("the move has failed under an earlier ssid")
+
+    # -- images and description ------------------------------------------------------------------
+
+    async def _make_ready(self, departure: Departure) -> Spec:
+        """Plan the ghost that stays here, and rewrite the images for the target."""
+        pid, body, directory = departure.pid, departure.body, departure.directory
+        departure.children = self._family.list_children(pid)
+        found = await self._files.sort(pid, body, directory, departure.keeper, departure.shared)
+        there = [body] if body and departure.goes_home else list(found.owners.values())
+        owner = next((one for one in there if one.home == departure.target), None)
+        left = await self._files.list_left(pid, owner) if owner else []
+        clocks = await asyncio.to_thread(rewrite.free_process, pid, directory)
+        if departure.dump.mode == TransferMode.LATER:
+            pagers.add_following(directory, pid)
+        await asyncio.to_thread(unlinked.find_names, pid, directory)
+        await asyncio.to_thread(unlinked.add_inodes, pid, directory)
+        departure.plan = self._plan(departure, found)
+        group, session, tty = (int(field) for field in read_stat(pid)[2:5])
+        parent = self._parent_of(departure)
+        return Spec(
+            pid, body.home if body else self._locator.node, departure.ghost, parent,
+            list_ancestors(parent, session), group, session, body.tty if body else tty,
+            self._locator.stand_ins.devices_of(pid), bool(body and body.pinned), found.files,
+            departure.children, list_locks(pid), left, clocks,
+            self._connections.list_of(departure.move),
+        )  # fmt: skip
+
+    def _plan(self, departure: Departure, found: Sorted) -> Plan:
+        kind: Kind | str = Kind.GHOST
+        if departure.body:
+            children_here = any(one.node == self._locator.node for one in departure.children)
+            kind = Kind.REMNANT if found.kept or children_here else ""
+            parent = parent_of(departure.pid)
+            if origin_of(parent) and not self._locator.only_holds_pid(parent):
+                kind = Kind.PLACEHOLDER
+        owners = [(owner.home, owner.id) for owner in found.owners.values()]
+        return Plan(kind, found.kept, found.halves, owners)
+
+    def _parent_of(self, departure: Departure) -> int:
+        """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
+        parent, stand_ins = parent_of(departure.pid), self._locator.stand_ins
+        is_visitor = parent not in stand_ins or parent in stand_ins.visitors
+        is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
+        return 0 if is_nobodys else parent
+
+    async def _send(self, departure: Departure, connection: socket.socket) -> None:
+        try:
+            await transfer.alone(connection, transfer.send_images, departure.directory)
+        except OSError as error:
+            raise CannotMove(f"node{departure.target} is out of reach: {error}") from error
+        if departure.dump.mode == TransferMode.LATER:
+            # From now on only the page server and the pager use the connection.
+            connection.close()
+
+    # -- until the process is ready --------------------------------------------------------------
+
+    async def _offer(
+        self, departure: Departure, spec: Spec, stream: Stream[None], connection: socket.socket
+    ) -> None:
+        files = rewrite.list_files(departure.directory)
+        watches = [fd for fd, (_, kind) in files.items() if kind == rewrite.FileType.INOTIFY]
+        await self._send(departure, connection)
+        if _has_events(departure.pid, watches):
+            raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
+        faults.hit("departure-sent", departure.dump.criu.pid)
+        if departure.goes_home or departure.takes_place:
+            await departure.dump.hold()
+        else:
+            departure.dump.criu.check()
+        await stream.send(spec)
+        await self._await_ready(departure, stream)
+        if _has_events(departure.pid, watches):
+            # The events may be older than the target's watches, and it is too late to refuse.
+            with contextlib.suppress(NodeLost):
+                await self._rpc.ask(departure.target, NoticesMissed())
+        faults.hit("departure-ready", departure.dump.criu.pid)
+
+    async def _ask(self, departure: Departure) -> None:
+        if not (await self._ask_target(departure)).ready:
+            raise CannotMove("the process was not ready yet")
+        if not departure.body and (not departure.plan.kind or departure.dump.criu.ended.is_set()):
+            raise CriuKilled  # CRIU released the process while no ssid ran
+
+    async def _await_ready(self, departure: Departure, stream: Stream[None]) -> None:
+        """Wait until the process is restored and held on the target; raises SsiError."""
+        ready = asyncio.ensure_future(self._receive_ready(departure, stream))
+        waits: list[Awaitable[object]] = [asyncio.shield(ready)]
+        if departure.dump.stage < dumps.Stage.HELD:
+            waits.append(departure.dump.criu.ended.wait())
+        # The target limits this wait.
+        await wait_first(waits)
+        if not ready.done():
+            ready.cancel()
+            raise CriuKilled
+        await ready
+
+    async def _receive_ready(self, departure: Departure, stream: Stream[None]) -> None:
+        try:
+            await stream.answer()
+        except NodeLost:
+            # If only the target's ssid or the connection died, the process may still become ready.
+            if not (await self._ask_target(departure)).ready:
+                raise
+
+    async def _ask_target(self, departure: Departure) -> messages.Readiness:
+        """Return how the restore on the target has ended."""
+        try:
+            return await self._rpc.ask(departure.target, messages.AwaitReady(departure.move))
+        except NodeLost:
+            return messages.Readiness()
+
+    # -- the process stays -----------------------------------------------------------------------
+
+    async def _undo(self, departure: Departure) -> None:
+        if ghost := self._ghosts.get(departure.keeper):
+            self._ghosts.apply(ghost, on_forget)
+        await self._notify_relatives(departure, self._locator.node)
+
+    async def _refuse(self, departure: Departure) -> None:
+        await self._notify_target(departure, continues=False)
+
+    async def _check(self, departure: Departure) -> None:
+        """Raise CannotMove if the failed move has cost the process its ghost or placeholder."""
+        body, is_lost = departure.body, False
+        # The ghost may have taken the first request, whose answer is lost, and ended since.
+        is_in_doubt = departure.course.is_redirected and self._rpc.has_repeated
+        if body and (departure.goes_home or (is_in_doubt and self._rpc.is_up(body.home))):
+            with contextlib.suppress(NodeLost):  # then the ghost's fate is unknown
+                is_lost = await self._rpc.ask(body.home, FindBody(body.id)) != self._locator.node
+        if departure.takes_place and not is_lost:
+            is_lost = (await self._ask_target(departure)).given_up
+        if is_lost:
+            raise CannotMove("the parent has seen the process end")
+
+    async def _kill(self, departure: Departure) -> None:
+        if departure.body and departure.goes_home:
+            self._bodies.apply(departure.body, on_leave)
+        departure.dump.decide(Answer(Verdict.KILL))
+
+    # -- the process leaves ----------------------------------------------------------------------
+
+    def check_parent(self, departure: Departure) -> None:
+        """Raise CannotMove if no node would report the end of the moved process to its parent."""
+        body = departure.body
+        if body and not body.home and self._family.needs_ghost(departure.pid, departure.target):
+            reason = "its home is down, and so the process can only follow its parent"
+            raise CannotMove(reason, number=errno.EHOSTDOWN)
+
+    async def _hold(self, departure: Departure) -> None:
+        if body := departure.body:
+            await departure.dump.hold()
+            await self._bodies.report_groups()
+            # The ghost takes no report of this node once it names the target.
+            await self._bodies.wait_for(lambda: not body.reported or body.is_gone)
+            self.check_parent(departure)
+            if departure.plan.kind != Kind.PLACEHOLDER:
+                await self._family.pass_home(departure.pid, body.home)
+
+    async def _redirect(self, departure: Departure) -> None:
+        pid, body, plan, target = departure.pid, departure.body, departure.plan, departure.target
+        is_named = False
+        if body and not departure.goes_home:
+            with contextlib.suppress(NodeLost):
+                is_named = await self._notify_ghost(departure, body.home, body.id, target)
+                if not is_named:
+                    raise CannotMove("the process or its target node has been killed")
+        # Once the ghost names the target, there is no way back.
+        if not is_named and not self._rpc.is_alive(target):
+            raise NodeLost(f"node{target} was lost")
+        if plan.kind and not self._ghosts.get(departure.keeper):
+            # A placeholder's parent hears of the process from its home, if that is another node.
+            below = body.home if body and plan.kind == Kind.PLACEHOLDER else 0
+            users = Users(ended=not plan.kept and plan.kind != Kind.GHOST)
+            ghost = Ghost(
+                departure.keeper, pid, target, departure.dump.start_time, kind=Kind(plan.kind),
+                adopted=True, parent=parent_of(pid), below=below, users=users, expected=True,
+            )  # fmt: skip
+            self._ghosts.add(ghost)
+        await self._notify_relatives(departure, target)
+
+    async def _release(self, departure: Departure) -> None:
+        faults.hit("departure-committed", departure.dump.criu.pid)
+        if departure.body:
+            self._bodies.apply(departure.body, on_leave)
+        departure.follow_plan()
+        if failure := await self._await_done(departure):
+            raise CannotMove(f"the process could not be let go: {os.strerror(failure)}")
+
+    async def _commit(self, departure: Departure) -> None:
+        refuse_descriptors(departure.pid, departure.plan.halves)
+        if (body := departure.body) and not departure.plan.kind:
+            await self._bodies.wait_for(lambda: body.phase is not Phase.LEFT)
+        self._family.leave(departure.pid)
+        self._family.follow(departure.pid, departure.children)
+        faults.hit("departure-done", departure.dump.criu.pid)
+        # The connections must follow before the process can move again or come back.
+        await self._connections.follow(departure.move, departure.target)
+        await self._notify_target(departure, continues=True)
+        await self._connections.open_ports(departure.move, departure.target)
+
+    async def _await_done(self, departure: Departure) -> int:
+        """Return 0 when at most a ghost is left of the process here, or an errno."""
+        dump = departure.dump
+        await wait_first([dump.wait(dumps.Stage.DONE), dump.criu.ended.wait()])
+        if dump.stage >= dumps.Stage.DONE and not (departure.body and dump.failure):
+            return dump.failure
+        fate = dump.fate
+        logger.warning("move %s: CRIU has failed, the process %s", departure.move, fate.value)
+        if departure.body:
+            # The ghost has been told: the process goes on at the target in any case.
+            if fate not in {Fate.GONE, Fate.GHOST}:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(departure.pid, signal.SIGKILL)
+            return 0
+        return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
+
+    # -- notices to other nodes ------------------------------------------------------------------
+
+    async def _notify_target(self, departure: Departure, *, continues: bool) -> None:
+        if continues:
+            departure.reach(Stage.CONTINUES)
+        with contextlib.suppress(NodeLost):
+            await self._rpc.ask(departure.target, messages.EndArrival(departure.move, continues))
+
+    async def _notify_relatives(self, departure: Departure, node: int) -> None:
+        """Tell remnants and children the next node of the process."""
+        for other, key in departure.plan.owners:
+            with contextlib.suppress(NodeLost):
+                await self._notify_ghost(departure, other, key, node)
+        await self._family.report_moved(departure.pid, departure.children, node)
+
+    async def _notify_ghost(self, departure: Departure, node: int, key: str, target: int) -> bool:
+        """Tell a ghost which node will use its descriptors; return whether the ghost exists."""
+        owner = self._bodies.get(key)
+        left = await self._files.list_left(departure.pid, owner) if owner else []
+        return await self._rpc.ask(node, BodyMoves(key, target, left))

@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The requests of a move. `move` names the move on both nodes."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Natural, Record
+from ssi.node.base.caller import Caller, Pid
+from ssi.node.cluster.ics.ics import Request
+from ssi.node.cluster.ics.landing import Address
+from ssi.node.migration.criu.criu import TransferMode
+from ssi.node.process.inquiries import Inquiry
+
+
+class Move(Inquiry, kind="move"):
+    """To the node of the process: move it, and answer when it runs on the target."""
+
+    target: NodeNumber
+    caller: Caller
+    once: str
+    whole: bool
+    """The process waits on the target for all its memory, however large."""
+
+
+# -- to the target -------------------------------------------------------------------------------
+
+
+class Arrive(Request[None], kind="arrive"):
+    """Restore and hold the process. The target sends Expected, and then the source a Spec."""
+
+    move: Annotated[str, range(1, 33)]
+    pid: Pid
+    mode: TransferMode
+    pages: Natural
+    own: Natural
+    """The pages that belong to no file."""
+
+
+class Expected(Record):
+    landing: Address
+    takes_place: bool
+    """The target gives up a placeholder for the process."""
+
+
+class Readiness(Record):
+    ready: bool = False
+    """The process is restored and held."""
+    given_up: bool = False
+    """The restore has failed after the target gave up a ghost or a stand-in."""
+
+
+class AwaitReady(Request[Readiness], kind="arrive-ready"):
+    """Answer when the restore has ended: the source has missed the answer to Arrive."""
+
+    move: str
+
+
+class EndArrival(Request[None], kind="arrive-end"):
+    """The source's verdict: the process runs on the target, or its copy there is killed."""
+
+    move: str
+    continues: bool
+
+
+# -- to the source -------------------------------------------------------------------------------
+
+
+class AwaitVerdict(Request[bool], kind="depart-end"):
+    """Answer when the departure is over: whether the process has left."""
+
+    move: str
+
+
+class Runs(Request[None], kind="depart-runs"):
+    """The process runs on the target."""
+
+    move: str

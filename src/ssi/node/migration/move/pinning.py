@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`migrate --pin` and `--unpin`: a running process of any node stays there, or may move again."""
+
+from __future__ import annotations
+
+import errno
+
+from ssi.node.base import marks
+from ssi.node.base.caller import Caller
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.move.departures import Departures
+from ssi.node.migration.obstacles.obstacles import ask_about, check_right
+from ssi.node.process import pins
+from ssi.node.process.bodies import Bodies
+from ssi.node.process.foreign import Foreign
+from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.lifecycle.body import on_unpin
+
+
+class Pin(Inquiry, kind="pin"):
+    caller: Caller
+    pinned: bool
+
+
+class Pinning:
+    """The request, and the answer of the node that runs the process."""
+
+    def __init__(self, foreign: Foreign, bodies: Bodies, departures: Departures, ics: Ics) -> None:
+        self._foreign = foreign
+        self._bodies = bodies
+        self._departures = departures
+        ics.serve(Pin.answered_by(foreign.pass_on(self._answer)))
+
+    def list_pinned(self) -> set[int]:
+        """Return the pinned processes of this node."""
+        return pins.list_pinned() | {body.pid for body in self._bodies.all if body.pinned}
+
+    async def change(self, pid: int, caller: Caller, *, pinned: bool) -> None:
+        """Pin or unpin a process of any node; raises CannotMove."""
+        await ask_about(self._foreign, Pin(pid, caller, pinned))
+
+    async def _answer(self, request: Pin) -> Reply:
+        try:
+            check_right(request.pid, request.caller)
+            (self._pin if request.pinned else self._unpin)(request.pid)
+        except (ProcessLookupError, FileNotFoundError):
+            return NOBODY
+        except CannotMove as error:
+            return Reply(error.number, text=str(error))
+        return Reply()
+
+    def _pin(self, pid: int) -> None:
+        if self._departures.is_leaving(pid):
+            raise CannotMove("the process is moving", number=errno.EALREADY)
+        pins.pin_process(pid, "migrate --pin")
+
+    def _unpin(self, pid: int) -> None:
+        if obstacle := marks.find_obstacle(pid):
+            raise CannotMove(obstacle, number=errno.EBUSY)
+        pins.unpin_process(pid)
+        if body := self._bodies.find(pid):
+            self._bodies.apply(body, on_unpin)

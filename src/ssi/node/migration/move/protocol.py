@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The decisions of a move, without I/O. handover.py carries out the source's steps.
+
+One moment decides: the process is restored and held on the target, and the source saves RELEASE.
+Before that moment a failure leaves the process on the source, unless its parent has seen it end.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from ssi.common.wire import Record
+
+
+class Step(enum.StrEnum):
+    """What the source does with its frozen process. Each step succeeds or fails."""
+
+    OFFER = "offer"
+    """Send the images, and wait until the target holds the restored process."""
+    ASK = "ask"
+    """Ask whether the target holds the process: a new ssid has missed the answer."""
+    HOLD = "hold"
+    """Have the process end if CRIU is killed; leave the reports to its parent to its home."""
+    REDIRECT = "redirect"
+    """Name the target to the ghost, enter the ghost that stays here, and tell the relatives."""
+    RELEASE = "release"
+    """Turn the process into that ghost, or kill it."""
+    COMMIT = "commit"
+    """Have the target run the process."""
+    UNDO = "undo"
+    """Remove the ghost that was to stay here, and name this node to the relatives."""
+    REFUSE = "refuse"
+    """Have the target kill its copy."""
+    CHECK = "check"
+    """Find out whether the parent has seen the process end; fails if so."""
+    KILL = "kill"
+    LEFT = "left"
+    STAYED = "stayed"
+
+
+_NEXT = {
+    Step.OFFER: (Step.HOLD, Step.CHECK),
+    Step.ASK: (Step.HOLD, Step.CHECK),
+    Step.HOLD: (Step.REDIRECT, Step.REFUSE),
+    Step.REDIRECT: (Step.RELEASE, Step.UNDO),
+    Step.RELEASE: (Step.COMMIT, Step.UNDO),
+    Step.COMMIT: (Step.LEFT, Step.LEFT),
+    Step.UNDO: (Step.REFUSE, Step.REFUSE),
+    Step.REFUSE: (Step.CHECK, Step.CHECK),
+    Step.CHECK: (Step.STAYED, Step.KILL),
+    Step.KILL: (Step.STAYED, Step.STAYED),
+}
+"""The step after a success, and the step after a failure."""
+
+
+class Course(Record):
+    """The progress of a departure."""
+
+    step: Step = Step.OFFER
+    is_redirected: bool = False
+    """Other records may name the target."""
+
+    @property
+    def is_over(self) -> bool:
+        return self.step in {Step.LEFT, Step.STAYED}
+
+    @property
+    def resumed(self) -> Course:
+        """The course with which a new ssid continues. The driver saves it whenever it changes."""
+        if self.step in {Step.RELEASE, Step.COMMIT, Step.LEFT}:
+            # After the release, the process may have come back.
+            return Course(Step.COMMIT, is_redirected=True) if self.is_over else self
+        if self.step in {Step.OFFER, Step.ASK, Step.HOLD, Step.REDIRECT}:
+            return Course(Step.ASK, self.is_redirected)
+        return Course(Step.UNDO if self.is_redirected else Step.REFUSE, self.is_redirected)
+
+
+def step(course: Course, *, has_succeeded: bool) -> Course:
+    """Return the course after its present step."""
+    following = _NEXT[course.step][not has_succeeded]
+    if course.is_redirected and course.step in {Step.ASK, Step.HOLD} and not has_succeeded:
+        following = Step.UNDO
+    return Course(following, course.is_redirected or following is Step.REDIRECT)

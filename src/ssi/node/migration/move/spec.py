@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The source's description of a moving process, sent besides the images."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+
+from ssi.common.wire import Natural
+from ssi.node.base.caller import Pid
+from ssi.node.migration.criu.clocks import Clocks
+from ssi.node.migration.files.locks import Lock
+from ssi.node.objects.connections.moving import NONE, Moving
+from ssi.node.process.descriptors import Descriptor
+from ssi.node.process.family import Child
+from ssi.node.process.lifecycle.ghost import Ghost
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class File:
+    """The object to which a descriptor of the remote device is to lead."""
+
+    entry: Natural
+    """CRIU's entry for the open file."""
+    node: Natural
+    ghost: str
+    """The id of the ghost or remnant that has the file on `node`."""
+    fd: Natural
+    """The descriptor in that ghost or remnant."""
+    flags: Natural
+    process: Natural = 0
+    """A handle that needs no ghost: a descriptor of a process. 0 for the others."""
+    relay: bool = False
+    """The file is a socket."""
+    opened: Descriptor | None = None
+    """Set for a file of the root whose position other processes share."""
+
+    def is_of(self, ghost: Ghost) -> bool:
+        """Return whether the file leads to a descriptor of `ghost`."""
+        return self.ghost == ghost.id and not self.process
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Spec:
+    """The whole description of a moving process."""
+
+    pid: Pid
+    home: Natural
+    """The node of the ghost."""
+    ghost: str
+    """The id of the ghost."""
+    parent: Natural
+    """0 for a process that is to have no parent."""
+    ancestors: Sequence[Pid]
+    group: Pid
+    session: Natural
+    tty: Natural
+    """The number of the process's terminal, 0 for none."""
+    devices: Natural
+    """The node whose /dev the process uses."""
+    pinned: bool
+    """The process may not move again."""
+    files: Sequence[File]
+    children: Sequence[Child]
+    locks: Sequence[Lock]
+    """The file locks of the process."""
+    left: Sequence[Natural]
+    """Descriptors of the target's ghost or remnant that other processes on the source use."""
+    clocks: Clocks
+    sockets: Moving = NONE
+    """The TCP and UDP sockets."""

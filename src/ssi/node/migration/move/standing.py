@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Restores an arriving process in the place of its ghost, remnant, placeholder or stand-in.
+
+That existing process becomes the restored process, or keeps its role if the restore fails.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import os
+import signal
+from collections.abc import AsyncIterator, Collection
+
+from ssi.common.errors import SsiError
+from ssi.node.base import faults
+from ssi.node.base.caller import read_caller
+from ssi.node.base.exits import read_zombie
+from ssi.node.migration.criu import criu, rewrite
+from ssi.node.migration.criu.barrier import Answer, Question, Verdict, make_criu, make_ghost
+from ssi.node.migration.criu.images import Fields, Image
+from ssi.node.migration.criu.watched import Watched, wait_first
+from ssi.node.migration.files.locks import Locks
+from ssi.node.migration.memory.pagers import Pagers
+from ssi.node.migration.move.arrival import Arrival, Stage, Stood
+from ssi.node.migration.move.spec import File
+from ssi.node.migration.obstacles.obstacles import find_lost
+from ssi.node.objects.relay.saved import pass_descriptors
+from ssi.node.process.family import list_children
+from ssi.node.process.holding import holding
+from ssi.node.process.jobcontrol import group_of, session_of
+from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.lifecycle.body import on_drop
+from ssi.node.process.lifecycle.ghost import Ghost, Kind
+from ssi.node.process.location import Locator
+from ssi.node.process.standins import StandIn
+from ssi.node.process.waking import is_stopped
+from ssi.node.userland.launcher import STAYS
+
+logger = logging.getLogger(__name__)
+
+CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
+BACK_S = 3.0
+STOPPED = signal.SIGSTOP << 8 | 0x7F
+"""A wait status."""
+
+_TASK, _STATE, _STOPPED = 3, 1, 3
+"""Two fields of CRIU's images/core.proto, and the state of a stopped process."""
+
+
+class Standing:
+    """The ghosts and stand-ins of this node that become arriving processes."""
+
+    def __init__(self, locator: Locator, pagers: Pagers, locks: Locks) -> None:
+        self._locator = locator
+        self._bodies = locator.bodies
+        self._ghosts = locator.ghosts
+        self._pagers = pagers
+        self._locks = locks
+
+    @contextlib.asynccontextmanager
+    async def holding_children(self, arrival: Arrival) -> AsyncIterator[None]:
+        """Hold the process's children here, and queue a SIGCHLD for zombies; raises CannotMove."""
+        stand_ins = self._locator.stand_ins
+        children = [pid for pid in list_children(arrival.pid) if pid not in stand_ins]
+        async with contextlib.AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(holding(children))
+            except TimeoutError as error:
+                raise criu.CannotMove("a child of the process cannot be interrupted") from error
+            for child in children:
+                with contextlib.suppress(ProcessLookupError):
+                    if (status := read_zombie(child)) is not None:
+                        user = read_caller(child).uids[0]
+                        rewrite.add_child_signal(arrival.directory, child, user, status)
+            yield
+
+    # -- a ghost, a remnant or a placeholder -----------------------------------------------------
+
+    async def restore(self, arrival: Arrival, ghost: Ghost) -> None:
+        """Turn a ghost into the held process, or back on failure; raises CannotMove."""
+        spec = arrival.spec
+        if ghost.kind == Kind.GHOST and ghost.id != spec.ghost:
+            raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
+        try:
+            lost = find_lost(ghost.pid)
+        except ProcessLookupError as error:
+            raise criu.CannotMove("its ghost has been killed") from error
+        if lost:
+            raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
+        rewrite.take_place(arrival.directory, group_of(ghost.pid), session_of(ghost.pid))
+        was, was_stopped = life.make_again(ghost), is_stopped(ghost.pid)
+        arrival.stood = Stood(was)
+        stander = Watched(ghost.pid)
+        try:
+            self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
+            # A ghost that only holds the PID since this node's reboot has lost its descriptors.
+            if not ghost.held:
+                _duplicate(arrival.stood, spec.files, ghost, stander)
+            arrival.give_up()
+            if ghost.kind != Kind.GHOST:
+                arrival.body = self._bodies.expect_in_place(
+                    arrival.make_body(self._bodies), ghost.pid
+                )
+            if was_stopped and not _arrives_stopped(arrival):
+                self._ghosts.resume([ghost.pid])
+            await self._ghosts.send_home(ghost, arrival.move)
+            faults.hit("arrival-called", ghost.pid)
+            await arrival.wait_ready(stander.ended.wait(), self._locks)
+        except (OSError, SsiError) as error:
+            await _await_failure(arrival, stander)
+            if arrival.stage == Stage.BACK:
+                await wait_first([self._wait_back(was, stopped=was_stopped), stander.ended.wait()])
+            elif arrival.given_up:
+                # The parent must see the process end.
+                stander.kill()
+            raise criu.CannotMove(f"the process cannot come home: {error}") from error
+        finally:
+            stander.close()
+
+    async def _wait_back(self, ghost: Ghost, *, stopped: bool) -> None:
+        """Wait until the process is a ghost again; stop the ghost if `stopped`."""
+        await self._ghosts.wait_for(lambda: ghost.is_settled)
+        if stopped:
+            self._ghosts.apply(ghost, life.on_status, STOPPED)
+            await self._ghosts.follow_change(ghost)
+
+    async def on_question(self, arrival: Arrival, question: Question, number: int) -> Answer:
+        """Answer a ghost or stand-in that is to become the process, or has failed to."""
+        stood = arrival.stood
+        if question == Question.HOME and stood:
+            return make_criu(arrival.program, arrival.directory)
+        if question == Question.BACK and stood and arrival.stage < Stage.CONTINUES:
+            return await self._give_back(arrival, stood)
+        if question == Question.KEPT and stood and number in stood.kept:
+            return Answer(Verdict.CONTINUE, os.dup(stood.kept[number]))
+        return Answer(Verdict.REFUSED)
+
+    async def _give_back(self, arrival: Arrival, stood: Stood) -> Answer:
+        """Return the answer that turns an unrestored process back into its ghost or stand-in."""
+        self._pagers.kill(arrival.move)
+        ghost = stood.ghost
+        if ghost:
+            self._ghosts.take_back(ghost)
+        if arrival.body:
+            self._bodies.apply(arrival.body, on_drop)
+            arrival.body = None
+        if ghost is None:
+            assert stood.stand_in
+            listener = self._locator.stand_ins.open_again(stood.stand_in)
+            arrival.take_back()
+            return Answer(Verdict.STAND_IN, listener)
+        arrival.take_back()
+        for file in arrival.spec.files:
+            if file.relay and stood.has(file):
+                pass_descriptors(stood.kept[file.fd], passes=False)
+        return make_ghost(ghost.node, stood.kept)
+
+    # -- a stand-in ------------------------------------------------------------------------------
+
+    async def restore_for_stand_in(self, arrival: Arrival) -> None:
+        """Turn a stand-in into the held process, or back on failure; raises CannotMove."""
+        pid, spec = arrival.pid, arrival.spec
+        group, session = spec.group, spec.session
+        try:
+            place = await self._locator.stand_ins.give_place(pid, group, session)
+        except (OSError, SsiError) as error:
+            raise criu.CannotMove(f"its process group {group} has no place: {error}") from error
+        if place is None:
+            raise criu.CannotMove(f"others of its session are on node{self._locator.node}")
+        arrival.body = body = self._bodies.expect_for_stand_in(
+            arrival.make_body(self._bodies), *place
+        )
+        arrival.give_up()
+        stand_in = place[0]
+        arrival.stood = Stood(stand_in=stand_in)
+        joins = stand_in.above and group != pid and session_of(pid) == session
+        rewrite.take_place(arrival.directory, group if joins else group_of(pid), session_of(pid))
+        program = dataclasses.replace(
+            arrival.program, pid=0, session=False, group=group if joins else STAYS,
+            blocked=CHILD_SIGNAL,
+        )  # fmt: skip
+        stander = Watched(pid)
+        try:
+            with criu.opened(arrival.directory) as (fds, numbers):
+                await stand_in.client.become(program, fds, numbers)
+            await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
+        except (OSError, SsiError) as error:
+            await _await_failure(arrival, stander)
+            if arrival.stage == Stage.BACK:
+                await self._take_back(stand_in, stander)
+            raise criu.CannotMove(f"the process cannot be restored: {error}") from error
+        finally:
+            stander.close()
+
+    async def _take_back(self, stand_in: StandIn, stander: Watched) -> None:
+        """Make an unrestored process the stand-in above its children again."""
+        try:
+            children = {one.job: one.pid for one in self._bodies.all if one.parent == stand_in.pid}
+            await self._locator.stand_ins.take_back(stand_in, children)
+        except (OSError, SsiError) as error:
+            logger.warning("process %d has lost its children here: %s", stand_in.pid, error)
+            stander.kill()
+
+
+def _arrives_stopped(arrival: Arrival) -> bool:
+    """Return whether CRIU has found the process stopped, and so will leave the process stopped."""
+    (core,) = Image(arrival.directory / f"core-{arrival.pid}.img").entries
+    return Fields(core.text(_TASK)).number(_STATE) == _STOPPED
+
+
+async def _await_failure(arrival: Arrival, stander: Watched) -> None:
+    """Wait a moment for an unrestored process to react to CRIU's end.
+
+    The process may treat that end like any other failure.
+    """
+    if arrival.restorer and arrival.restorer.ended.is_set():
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(BACK_S):
+                await wait_first([arrival.wait(Stage.BACK), stander.ended.wait()])
+
+
+def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Watched) -> None:
+    """Duplicate the ghost's descriptors that this or other processes use; raises OSError."""
+    wanted = {one.fd for one in files if one.is_of(ghost)}
+    for fd in wanted | ghost.users.kept:
+        try:
+            stood.kept[fd] = stander.take(fd)
+        except OSError:
+            if fd in wanted:
+                raise

@@ -1,0 +1,440 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The obstacles that keep a process of this node from moving, in words for its user.
+
+ssid finds these obstacles by inspection: first while the process runs, so that a refusal does not
+disturb the process, and again when CRIU has frozen the process. CRIU reports later the obstacles
+that only CRIU can find, and the process stays then, too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import dataclasses
+import errno
+import functools
+import os
+import re
+import signal
+import socket
+import stat
+import threading
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+
+from ssi.node.base import features, marks
+from ssi.node.base.caller import Caller, read_caller
+from ssi.node.base.pids import RANGE
+from ssi.node.base.processes import FLAGS, is_ending, list_pids, read_stat, read_status
+from ssi.node.base.smallfiles import read_bytes, read_record
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.files import links, locks
+from ssi.node.migration.files.links import DELETED
+from ssi.node.migration.obstacles import semaphores, sharing, sockets, threads, unsupported
+from ssi.node.objects.connections.connections import Connections
+from ssi.node.objects.devfs.inodes import DIRECTORY
+from ssi.node.objects.mount import CONTROL
+from ssi.node.process.descriptors import SHARED_MEMORY, find_sharers, is_on_root, list_open
+from ssi.node.process.device import duplicated_socket
+from ssi.node.process.foreign import Foreign
+from ssi.node.process.holding import find_stop
+from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.location import Locator
+from ssi.node.process.pins import BY_ONNODE, find_pin
+from ssi.node.userland.root import SYSROOT, USERLAND
+
+STILL_S = 5
+"""An inspection that has used no CPU time for so long waits for the root."""
+MOST = 20
+MAX_INSPECTIONS = 10
+NAMESPACES = {
+    "mnt": "mount", "net": "network", "user": "user", "pid": "PID", "pid_for_children": "PID",
+    "ipc": "IPC", "uts": "UTS",
+}  # fmt: skip
+DEVICES = re.compile(r"/dev/(null|zero|full|random|urandom|ssi|console|tty\w*|pts/\d+)")
+STREAMS = f"{DIRECTORY}/.stream"
+"""The prefix of the local names of other nodes' pipes (ssi.node.objects.devfs.streams)."""
+OURS = f"/proc/{CONTROL}/"
+KNOWN = frozenset({"eventfd", "eventpoll", "inotify", "signalfd", "timerfd"})
+"""Anonymous inodes that CRIU takes along."""
+
+CAPABILITIES = {
+    6: "CAP_SETGID", 8: "CAP_SETPCAP", 12: "CAP_NET_ADMIN", 18: "CAP_SYS_CHROOT",
+    21: "CAP_SYS_ADMIN", 25: "CAP_SYS_TIME",
+}  # fmt: skip
+"""CRIU fails, or kills the restored process, if any of these capabilities is missing: tried one by
+one with CRIU 4.1.1."""
+
+_CHANGED = frozenset({errno.ENOENT, errno.EBADF, errno.ENOTSOCK, errno.EOPNOTSUPP})
+"""The errors if a running process closes or reuses a descriptor during its inspection."""
+_SYSV = re.compile(r"/SYSV[0-9a-f]{8}|(/sysroot)?/cluster/sysv\.")
+_LINE = re.compile(r"\S+ \S+ \S+ (\S+) \S+ +(/.*)")
+_KERNEL_THREAD = 0x200000
+_ELF_32 = b"\x7fELF\x01"
+_SENT_NONE = re.compile(r"scm_fds:\s*0$", re.MULTILINE)
+_FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Usual:
+    """The properties common to all processes of the userland; a process that differs stays."""
+
+    namespaces: Mapping[str, Collection[int]]
+    """The inodes of their namespaces, by names as in NAMESPACES."""
+    filters: int = 1
+    tracer: int = 0
+    """The CRIU that has frozen the process."""
+
+
+class ListObstacles(Inquiry, kind="obstacles"):
+    caller: Caller
+
+
+class Inspector:
+    """The request for the obstacles of a process on any node, and this node's answer."""
+
+    def __init__(
+        self, kind: type[ListObstacles], check: Callable[[int, Caller], None],
+        find: Callable[[int], Awaitable[list[str]]], foreign: Foreign, ics: Ics,
+    ) -> None:  # fmt: skip
+        """`check` and `find` are given the PID, and raise ProcessLookupError or CannotMove."""
+        self._kind = kind
+        self._check = check
+        self._find = find
+        self._foreign = foreign
+        ics.serve(kind.answered_by(foreign.pass_on(self._answer)))
+
+    async def ask(self, pid: int, caller: Caller) -> list[str]:
+        """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
+        return [*(await ask_about(self._foreign, self._kind(pid, caller))).obstacles]
+
+    async def _answer(self, request: ListObstacles) -> Reply:
+        try:
+            self._check(request.pid, request.caller)
+            return Reply(obstacles=await self._find(request.pid))
+        except ProcessLookupError:
+            return NOBODY
+        except CannotMove as error:
+            return Reply(error.number, text=str(error))
+
+
+class Obstacles(Inspector):
+    """The obstacles to moves."""
+
+    def __init__(
+        self, locator: Locator, foreign: Foreign, connections: Connections, ics: Ics
+    ) -> None:
+        super().__init__(ListObstacles, check_right, self.find, foreign, ics)
+        self._locator = locator
+        self._connections = connections
+
+    async def find(self, pid: int, *, to_leave: bool = True, tracer: int = 0) -> list[str]:
+        """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove.
+
+        `to_leave` is false for a process that is only to be saved. `tracer` is the CRIU that
+        has frozen the process.
+        """
+        body = self._locator.bodies.find(pid)
+        pinned = []
+        if to_leave and (command := BY_ONNODE if body and body.pinned else find_pin(pid)):
+            pinned.append(f"the process is pinned ({command})")
+        if to_leave and (obstacle := marks.find_obstacle(pid)):
+            pinned.append(obstacle)
+        if to_leave and body is None and pid >= RANGE and (lost := find_lost(pid)):
+            pinned.append(f"the process has dropped {lost}, and so could not come home")
+        if not tracer and (found := await threads.find_obstacles(pid)):
+            return pinned + found
+        look = functools.partial(self._inspect, pid, tracer, to_leave=to_leave)
+        return _shorten(pinned + await _run_unless_blocked(look))
+
+    def _inspect(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
+        if pid < RANGE or _is_kernels(pid):
+            return [f"the process belongs to node{self._locator.node} alone"]
+        own = {name: {_inode(f"/proc/self/ns/{name}")} for name in NAMESPACES}
+        mounts = {USERLAND.stat().st_ino}
+        for visitor in self._locator.stand_ins.pids:
+            with contextlib.suppress(OSError):
+                mounts.add(_inode(f"/proc/{visitor}/ns/mnt"))
+        usual = Usual({**own, "mnt": mounts}, tracer=tracer)
+        if not to_leave:
+            return list_obstacles(pid, usual, to_leave=False)
+        return list_obstacles(pid, usual, self._find_ties)
+
+    def _find_ties(self, pid: int) -> list[str]:
+        found = list(self._connections.find_obstacles(pid))
+        for fd, target in () if features.FIFOS else list_open(pid):
+            if target.startswith("/") and Path(f"/proc/{pid}/fd/{fd}").is_fifo():
+                found.append(f"descriptor {fd} is a FIFO, and this kernel lacks the feature fifos")
+        return found
+
+
+async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:
+    """Run an inspection in a thread; raises CannotMove if the thread blocks.
+
+    The inspection may block on the memory of a process for as long as the root blocks.
+    """
+    clocks: list[int] = []
+
+    def run() -> list[str]:
+        clocks.append(time.pthread_getcpuclockid(threading.get_ident()))
+        return look()
+
+    task = asyncio.ensure_future(by_own_thread(run))
+    used: collections.deque[float] = collections.deque(maxlen=STILL_S)
+    try:
+        while not (await asyncio.wait([task], timeout=1))[0]:
+            with contextlib.suppress(OSError):  # the thread has just ended
+                used.extend(map(time.clock_gettime, clocks))
+            if len(used) == STILL_S and used[0] == used[-1]:
+                raise CannotMove("the process waits for the root", number=errno.EAGAIN)
+        return task.result()
+    finally:
+        task.cancel()
+
+
+def _shorten(found: list[str]) -> list[str]:
+    """Return no more reasons than a person reads, and a message takes."""
+    return found if len(found) <= MOST else [*found[:MOST], f"{len(found) - MOST} more like these"]
+
+
+async def ask_about(foreign: Foreign, request: Inquiry) -> Reply:
+    """Return the reply of the node that has a process; raises CannotMove for an errno."""
+    reply = await foreign.ask_where(request)
+    raise_refusal(request.pid, reply)
+    return reply
+
+
+def raise_refusal(pid: int, reply: Reply) -> None:
+    """Raise CannotMove if the node of a process has answered with an errno."""
+    if reply.error == errno.ESRCH:
+        raise CannotMove(f"there is no process {pid}", number=reply.error)
+    if reply.error:
+        raise CannotMove(f"{pid}: {reply.text}", number=reply.error)
+
+
+def check_right(pid: int, caller: Caller) -> None:
+    """Raise CannotMove unless `caller` may signal the process; raises ProcessLookupError."""
+    target = read_caller(pid)
+    real, effective, _ = caller.uids
+    if effective and not {real, effective} & {target.uids[0], target.uids[2]}:
+        raise CannotMove("the process is not yours", number=errno.EPERM)
+
+
+def find_lost(pid: int) -> str:
+    """Return the capabilities that a process has dropped for good but needs as CRIU at home.
+
+    Raises ProcessLookupError.
+    """
+    bounds = int(read_status(pid)["CapBnd"][0], 16)
+    return ", ".join(name for number, name in CAPABILITIES.items() if not bounds >> number & 1)
+
+
+def list_obstacles(
+    pid: int, usual: Usual, find_more: Callable[[int], Iterable[str]] = lambda _: (), *,
+    to_leave: bool = True,
+) -> list[str]:  # fmt: skip
+    """Return the obstacles of local process `pid`; raises ProcessLookupError."""
+    for _ in range(MAX_INSPECTIONS):
+        try:
+            return [*_inspect(pid, usual, to_leave=to_leave), *find_more(pid)]
+        except OSError as error:
+            if error.errno not in _CHANGED and not isinstance(error, ProcessLookupError):
+                raise
+            if is_ending(pid):
+                raise ProcessLookupError(errno.ESRCH, f"there is no process {pid}") from error
+    return ["the open files of the process change all the time"]
+
+
+def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
+    found = [*_find_surroundings(pid, usual), *_find_states(pid, usual)]
+    if _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/":
+        # Otherwise the paths of the process mean other files to ssid.
+        found += [*_find_directory(pid), *_find_descriptors(pid, to_leave=to_leave)]
+        found += [*_find_mappings(pid), *links.find_obstacles(pid)]
+    found += [*unsupported.find_obstacles(pid), *sharing.find_obstacles(pid)]
+    return list(dict.fromkeys(found))
+
+
+def _inode(path: str) -> int:
+    return Path(path).stat().st_ino
+
+
+def _is_kernels(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return bool(int(read_stat(pid)[FLAGS]) & _KERNEL_THREAD)
+    return False
+
+
+def _find_surroundings(pid: int, usual: Usual) -> Iterator[str]:
+    for name, inodes in usual.namespaces.items():
+        if _inode(f"/proc/{pid}/ns/{name}") not in inodes:
+            yield f"the process is in a {NAMESPACES[name]} namespace of its own"
+    if (root := _root_of(pid)) != "/":
+        yield f"the process is in a chroot: {root}"
+
+
+def _root_of(pid: int) -> str:
+    return os.readlink(f"/proc/{pid}/root")
+
+
+def _find_directory(pid: int) -> Iterator[str]:
+    directory = Path(f"/proc/{pid}/cwd")
+    status = directory.stat()
+    if not _moves_along(directory, status) and not os.path.ismount(f"{directory}/."):
+        yield f"its working directory is {_describe_own(directory, status)}"
+
+
+def _moves_along(link: Path, status: os.stat_result) -> bool:
+    """Return whether a file that a process has is the same, or not needed, on another node."""
+    # If another node has removed or renamed the file, the first lookup tells this node so.
+    return any(_is_everywhere(os.readlink(link), status) for _ in range(2))
+
+
+def _is_everywhere(path: str, status: os.stat_result) -> bool:
+    if path.endswith(DELETED) or _is_unlinked(status):
+        if _is_nameless(status):
+            return False
+        return status.st_dev == SYSROOT.stat().st_dev or path.startswith("/memfd:")
+    return is_on_root(path.removeprefix(str(SYSROOT)), status)
+
+
+def _is_nameless(status: os.stat_result) -> bool:
+    """Return whether a file missing from its path is a directory, which cannot be linked there."""
+    return stat.S_ISDIR(status.st_mode) and status.st_nlink > 0
+
+
+def _is_unlinked(status: os.stat_result) -> bool:
+    """Return whether a file has no name: /proc shows "/" for such a file opened by its handle."""
+    return stat.S_ISREG(status.st_mode) and not status.st_nlink
+
+
+def _describe_own(link: Path, status: os.stat_result) -> str:
+    path = os.readlink(link)
+    if path.endswith(DELETED) and _is_nameless(status) and status.st_dev == SYSROOT.stat().st_dev:
+        return f"a directory that another node has renamed: {path.removesuffix(DELETED)}"
+    return f"this node's own: {path}"
+
+
+def _find_states(pid: int, usual: Usual) -> Iterator[str]:
+    fields = read_status(pid)
+    if fields["State"][0] in "ZX":
+        raise ProcessLookupError(errno.ESRCH, f"process {pid} has ended")
+    if (tracer := int(fields["TracerPid"][0])) not in {0, usual.tracer}:
+        yield f"process {tracer} traces this process"
+    elif fields["State"][0] == "T" and (name := _FOR_THE_TERMINAL.get(find_stop(pid))):
+        yield f"the process was stopped by {name} and waits for its turn at the terminal"
+    if any(int(fields[name][0], 16) >> signal.SIGTRAP - 1 & 1 for name in ("SigPnd", "ShdPnd")):
+        yield "the process has a pending SIGTRAP"
+    yield from semaphores.find_obstacles(pid)
+    # A kernel without our patch does not tell (image/kernel/patches/proc-tracing.patch).
+    if fields.get("Tracing") != ["0"]:
+        for traced in _find_traced(pid):
+            yield f"the process traces process {traced}"
+    if int(fields["Seccomp"][0]) == 1 or int(fields["Seccomp_filters"][0]) > usual.filters:
+        yield "the process has a seccomp filter of its own"
+    with Path(f"/proc/{pid}/exe").open("rb") as program:
+        if program.read(len(_ELF_32)) == _ELF_32:
+            yield "the process is a 32-bit program"
+
+
+def _find_traced(pid: int) -> Iterator[int]:
+    wanted = f"\nTracerPid:\t{pid}\n"
+    for other in list_pids():
+        with contextlib.suppress(OSError):
+            if wanted in read_record(f"/proc/{other}/status"):
+                yield other
+
+
+def _find_descriptors(pid: int, *, to_leave: bool) -> Iterator[str]:
+    targets = dict(list_open(pid))
+    own = {_number(target) for target in targets.values() if target.startswith("socket:")}
+    ends: dict[int, sockets.Socket] = {}
+    for fd, target in targets.items():
+        with contextlib.suppress(FileNotFoundError):
+            if what := _describe(Path(f"/proc/{pid}/fd/{fd}"), target, own, to_leave=to_leave):
+                yield f"descriptor {fd} is {what}"
+            elif to_leave and target.startswith("socket:"):
+                ends[fd] = sockets.ask_unix(_number(target))
+    connected = {fd: end for fd, end in ends.items() if end.peer or end.is_half(own)}
+    yield from _find_in_pairs(pid, connected, own)
+    yield from locks.find_obstacles(pid)
+
+
+def _number(target: str) -> int:
+    return int(target.partition("[")[2].rstrip("]"))
+
+
+def _find_in_pairs(pid: int, ends: Mapping[int, sockets.Socket], own: set[int]) -> Iterator[str]:
+    """Yield the obstacles among a leaving process's ends of socket pairs, given by descriptor."""
+    for fd, others in find_sharers(pid, ends).items():
+        # The socket's data would go to the moved process, even if another process waits to read.
+        if users := sorted({other for other, _ in others}):
+            more = f" and {len(users) - 1} more have" if len(users) > 1 else " has"
+            yield f"descriptor {fd} is a Unix socket that process {users[0]}{more} as well"
+    for fd, end in ends.items():
+        if not end.is_half(own):
+            continue
+        if not _SENT_NONE.search(read_record(f"/proc/{pid}/fdinfo/{fd}")):
+            yield f"descriptor {fd} is a Unix socket with descriptors that are not received yet"
+        if _receives_credentials(pid, fd):
+            yield f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)"
+
+
+def _receives_credentials(pid: int, fd: int) -> bool:
+    with duplicated_socket(pid, fd) as one:
+        return bool(one.getsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED))
+
+
+def _describe(path: Path, target: str, own: Collection[int], *, to_leave: bool) -> str:
+    if target.startswith("socket:"):
+        return sockets.find_obstacle(path, _number(target), own, to_leave=to_leave)
+    if target.startswith(("anon_inode:", "pidfd:")):
+        kind = target.removeprefix("anon_inode:").strip("[]").partition(":")[0]
+        return "" if kind in KNOWN else f"a descriptor of {kind}"
+    # Skip ssid's own files: a process that reads its own cantmove has that file open, and would
+    # read nothing.
+    if target.startswith(("pipe:", OURS)):
+        return ""
+    status = path.stat()
+    is_device = stat.S_ISCHR(status.st_mode) or stat.S_ISBLK(status.st_mode)
+    if is_device or target.startswith(STREAMS):
+        return _describe_device(target, status)
+    if _moves_along(path, status) or stat.S_ISFIFO(status.st_mode):
+        return ""
+    return _describe_own(path, status)
+
+
+def _describe_device(target: str, status: os.stat_result) -> str:
+    if status.st_dev not in {Path(directory).stat().st_dev for directory in ("/dev", "/dev/pts")}:
+        kind = "pipe" if stat.S_ISFIFO(status.st_mode) else "device"
+        return f"the {kind} {target} of another node"
+    return "" if DEVICES.fullmatch(target) else f"the device {target}"
+
+
+def _find_mappings(pid: int) -> Iterator[str]:
+    seen = set()
+    for line in os.fsdecode(read_bytes(f"/proc/{pid}/maps")).splitlines():
+        found = _LINE.fullmatch(line)
+        if found is None or found[2] in seen:
+            continue
+        seen.add(path := found[2])
+        if _SYSV.match(path):
+            yield "the process shares System V memory"
+        elif not path.startswith(("/dev/zero", "/memfd:")) and not _is_mapped_from_root(
+            found[1], path
+        ):
+            yield f"the process has mapped a file that is this node's own: {path}"
+
+
+def _is_mapped_from_root(device: str, path: str) -> bool:
+    if path.startswith(SHARED_MEMORY):
+        status = SYSROOT.stat()
+        return device == f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}"
+    if path.startswith("/dev/"):
+        return False
+    # The inode in the line is the file's; a renamed file is as good as deleted.
+    return path.endswith(DELETED) or Path(f"{SYSROOT}{path}").exists()

@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Semaphore adjustments for the end of a process (SEM_UNDO), which stay in their kernel."""
+
+from __future__ import annotations
+
+import array
+import ctypes
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.node.base.smallfiles import read_text
+from ssi.node.objects.ipc.undoers import DIRECTORY as UNDOERS
+from ssi.node.process.descriptors import compare
+
+TABLE = Path("/proc/sysvipc/sem")
+MOST = 32000
+
+_SEMCTL = 66  # x86-64
+_SAME_UNDO = 6  # KCMP_SYSVSEM
+_INIT = 1
+_GET_UNDO = 21  # image/kernel/patches/sem-undo-sums.patch
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Yield the obstacles among the semaphores of a local process."""
+    if (UNDOERS / str(pid)).exists():
+        yield "the process has semaphores of another node to give back at exit (SEM_UNDO)"
+    elif _has_list(pid) and any(map(_is_owed, _list_sets())):
+        yield "the process may have semaphores to give back at exit (SEM_UNDO)"
+
+
+def _has_list(pid: int) -> bool:
+    """Return whether a process has ever used SEM_UNDO, or has had threads. init has not."""
+    return compare(pid, _INIT, _SAME_UNDO) > 0
+
+
+def _list_sets() -> list[tuple[int, int]]:
+    """Return identifiers, and how many semaphores each has."""
+    lines = read_text(TABLE).splitlines()[1:] if TABLE.exists() else []
+    words = [line.split() for line in lines]
+    return [(int(one[1]), int(one[3])) for one in words]
+
+
+def _is_owed(one: tuple[int, int]) -> bool:
+    """Return whether any process has a pending adjustment on a semaphore set."""
+    identifier, count = one
+    room = array.array("i", bytes(8 * min(count, MOST)))
+    address, _ = room.buffer_info()
+    # The C library hands on no address for a command that it does not know.
+    words = map(ctypes.c_long, (_SEMCTL, identifier, 0, _GET_UNDO, address))
+    return ctypes.CDLL(None).syscall(*words) >= 0 and any(room[count:])

@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Objects that a process shares with other processes, and would have alone after a move.
+
+CRIU dumps the objects of a process and makes new objects on the target: a second memory, a second
+counter. The other processes keep the first object, and no process is told. So a process that shares
+such an object stays.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.node.base.processes import PARENT, read_stat
+from ssi.node.base.smallfiles import read_bytes
+from ssi.node.process.descriptors import SAME_FILE, OpenFiles, compare, list_open, list_others
+
+SETTLE_S = 0.1
+"""A child has all of its parent's objects until it has run another program."""
+
+COUNTERS = {
+    "eventfd": "an eventfd", "eventpoll": "an epoll", "inotify": "an inotify", "timerfd": "a timer",
+}  # fmt: skip
+"""Anonymous inodes, by their names in /proc, of which CRIU makes new ones."""
+
+_ANONYMOUS, _MEMORY_FILE, _DELETED = "/dev/zero (deleted)", "/memfd:", " (deleted)"
+_MAPPING = re.compile(rb"^\S+ ...s \S+ (\S+ \d+) +(/.*)$", re.MULTILINE)
+
+_VM, _FILES, _DIRECTORY = 1, 2, 3  # KCMP_*
+_TABLES = {
+    _VM: "its memory", _FILES: "its table of descriptors", _DIRECTORY: "its working directory",
+}  # fmt: skip
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Yield each object that local process `pid` shares, and the other processes."""
+    first = {other for _, other in _inspect(pid)}
+    if not first:
+        return
+    # Look again shortly: a child that executes another program at once stops sharing.
+    time.sleep(SETTLE_S)
+    users: dict[str, set[int]] = {}
+    for words, other in _inspect(pid):
+        if other in first or _is_stranger(other, pid):
+            users.setdefault(words, set()).add(other)
+    for words, others in users.items():
+        more = f" and {len(others) - 1} more" if len(others) > 1 else ""
+        who = f"process {min(others)}{more}"
+        if words.startswith("descriptor"):
+            yield f"{words} that {who} {'have' if more else 'has'} as well"
+        else:
+            yield f"the process shares {words} with {who}"
+
+
+def _is_stranger(other: int, pid: int) -> bool:
+    """Return whether `other` lives, and is no child of `pid`.
+
+    A process that starts programs without a pause has a new child at each look. That child has had
+    no time for its exec, and counts only if it still shares when the process is frozen.
+    """
+    try:
+        return int(read_stat(other)[PARENT]) != pid
+    except OSError:
+        return False
+
+
+def _inspect(pid: int) -> Iterator[tuple[str, int]]:
+    """Yield each shared object in words, with a process that has the object too."""
+    counters = {fd: _kind_of(name) for fd, name in list_open(pid) if _kind_of(name) in COUNTERS}
+    ordered = OpenFiles(pid, counters)
+    memory = dict(_list_memory(pid))
+    for other in list_others(pid):
+        same = next((kind for kind in _TABLES if compare(pid, other, kind) == 0), None)
+        if same:
+            yield _TABLES[same], other
+        if same == _VM or not (counters or memory):
+            continue
+        opened = list_open(other)
+        for theirs, name in opened if counters else ():
+            if _kind_of(name) in COUNTERS:
+                fd = ordered.find(functools.partial(compare, pid, other, SAME_FILE, second=theirs))
+                if fd is not None:
+                    yield f"descriptor {fd} is {COUNTERS[counters[fd]]}", other
+        with contextlib.suppress(OSError):  # the other process has ended
+            if memory:
+                has = {key for key, _ in _MAPPING.findall(read_bytes(f"/proc/{other}/maps"))}
+                has |= {_key_of(other, fd) for fd, name in opened if _is_memory(name)}
+                yield from ((memory[key], other) for key in memory.keys() & has)
+
+
+def _kind_of(name: str) -> str:
+    return name.removeprefix("anon_inode:").strip("[]")
+
+
+def _list_memory(pid: int) -> Iterator[tuple[bytes, str]]:
+    """Yield memory by device and inode as in /proc/PID/maps, and in words.
+
+    A file of the root is the same on all nodes, with or without a name (nameless.py).
+    """
+    for key, name in _MAPPING.findall(read_bytes(f"/proc/{pid}/maps")):
+        path = os.fsdecode(name)
+        if _is_memory(path):
+            yield key, _describe(path)
+    for fd, name in list_open(pid):
+        if _is_memory(name) and (key := _key_of(pid, fd)):
+            yield key, _describe(name)
+
+
+def _is_memory(name: str) -> bool:
+    return name == _ANONYMOUS or name.startswith(_MEMORY_FILE)
+
+
+def _describe(path: str) -> str:
+    return "anonymous memory" if path == _ANONYMOUS else f"memory, {path.removesuffix(_DELETED)},"
+
+
+def _key_of(pid: int, fd: int) -> bytes:
+    """Return device and inode as in /proc/PID/maps; nothing if the descriptor has been closed."""
+    with contextlib.suppress(OSError):
+        status = Path(f"/proc/{pid}/fd/{fd}").stat()
+        device = f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}"
+        return f"{device} {status.st_ino}".encode()
+    return b""

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The peers of a process's sockets, as far as a peer is an obstacle."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import socket
+import struct
+from collections.abc import Collection
+from pathlib import Path
+
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import list_pids
+from ssi.node.base.smallfiles import read_text
+from ssi.node.objects.unix.bound import LISTENS, list_reports
+from ssi.node.process.descriptors import list_open
+
+NETWORK = Path("/proc/net")
+"""The tables of this daemon's network name space, which is the userland's."""
+
+_SHOW = 1 | 4 | 16
+"""A socket's name, peer and queues."""
+_SHOW_PEER = 4
+_NAME, _PEER, _QUEUES, _HALVES = 0, 2, 4, 6
+
+_NUMBER = struct.Struct("=I")
+
+_TABLES = {"TCP": "tcp", "TCPv6": "tcp6", "UDP": "udp", "UDPv6": "udp6"}
+
+
+def find_obstacle(path: Path, inode: int, own: Collection[int], *, to_leave: bool) -> str:
+    """Return why the socket with `inode`, which `path` leads to, cannot come along; or "".
+
+    `own` are the process's sockets; `to_leave` is false for a save. Raises OSError.
+    """
+    protocol = os.getxattr(path, "system.sockprotoname").rstrip(b"\0").decode()
+    if protocol in _TABLES:
+        # ssi.node.objects.connections finds the obstacles of a process that leaves.
+        return "" if to_leave else _describe_inet(protocol, inode)
+    if protocol.startswith("UNIX"):
+        return _describe_unix(inode, own, to_leave=to_leave)
+    return f"a {protocol.lower()} socket"
+
+
+def _describe_inet(protocol: str, inode: int) -> str:
+    for line in read_text(NETWORK / _TABLES[protocol]).splitlines()[1:]:
+        fields = line.split()
+        if int(fields[9]) != inode:
+            continue
+        local, remote = (int(address.rpartition(":")[2], 16) for address in fields[1:3])
+        name = protocol.removesuffix("v6")
+        if int(fields[3], 16) == LISTENS and name == "TCP":
+            return f"a TCP socket that listens on port {local}"
+        if remote:
+            return f"a {name} socket from port {local} to port {remote}"
+        return f"a {name} socket on port {local}"
+    return ""  # neither bound nor connected
+
+
+def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
+    socket_ = ask_unix(inode)
+    if socket_.state == LISTENS:
+        return "a Unix socket that listens"
+    is_server = socket_.name and socket_.kind == socket.SOCK_DGRAM
+    if to_leave and is_server and (clients := find_clients(inode) - set(own)):
+        return f"a Unix socket to which {name_owner(clients)} is connected by {socket_.name}"
+    if not socket_.is_half(own):
+        return ""
+    if not to_leave:
+        # If the other end is gone, only the way in which the socket reports that is lost.
+        return "a Unix socket to another process" if socket_.peer or socket_.unread else ""
+    if name := socket_.name or ask_unix(socket_.peer).name:
+        return f"a Unix socket connected by the name {name}"
+    return ""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Socket:
+    """The kernel's description of a Unix socket; all zero for a socket that is gone."""
+
+    kind: int = 0
+    state: int = 0
+    peer: int = 0
+    """The other end's inode, 0 if there is none."""
+    left: bool = False
+    """Whether the socket had another end that has been closed."""
+    name: str = ""
+    halves: int = 0
+    """The halves that are shut, as shutdown() counts them."""
+    unread: int = 0
+
+    def is_half(self, own: Collection[int]) -> bool:
+        """Return whether the other end is not in `own`, or has closed and left data to read.
+
+        The data may be empty messages; and a datagram socket learns of the close by sending.
+        """
+        if self.peer:
+            return self.peer not in own
+        return self.left and bool(self.unread or self.kind != socket.SOCK_STREAM)
+
+
+def find_clients(inode: int) -> set[int]:
+    """Return the Unix sockets of this node that are connected to the socket with `inode`."""
+    peer = _NUMBER.pack(inode)
+    return {one.inode for one in list_reports(_SHOW_PEER) if one.attributes[_PEER] == peer}
+
+
+def name_owner(inodes: Collection[int]) -> str:
+    """Return, in words, a process that has one of these sockets."""
+    wanted = {f"socket:[{inode}]" for inode in inodes}
+    for pid in sorted(list_pids(), reverse=True):
+        # The program that connects for a process of another node runs in the ramdisk.
+        if origin_of(pid) and any(name in wanted for _, name in list_open(pid)):
+            return f"process {pid}"
+    return "a process of another node"
+
+
+def ask_unix(inode: int) -> Socket:
+    """Return the kernel's description of the Unix socket with `inode`."""
+    for one in list_reports(_SHOW, inode):
+        more = one.attributes
+        peer, unread = (int.from_bytes(more[key][:4], "little") for key in (_PEER, _QUEUES))
+        return Socket(
+            one.kind, one.state, peer, left=bool(more[_PEER]) and not peer,
+            name=_read_name(more[_NAME]), halves=int.from_bytes(more[_HALVES], "little"),
+            unread=unread,
+        )  # fmt: skip
+    return Socket()
+
+
+def _read_name(data: bytes) -> str:
+    """Return the name of a socket; an abstract name begins with @."""
+    path = data if data.startswith(b"\0") else data.rstrip(b"\0")
+    return os.fsdecode(path).replace("\0", "@")

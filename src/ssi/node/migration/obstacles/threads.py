@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Obstacles among the threads of a process, which CRIU would report only after a while."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+
+from ssi.node.base.processes import read_stat
+from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import wait_until
+
+LOST_FIRST = "its first thread has ended, and others run"
+VFORKS = frozenset({56, 58, 435})
+"""clone, vfork and clone3 of x86-64: these calls wait only with the flag of vfork."""
+TIMEOUT_S = 1.0
+"""A program that starts another one by posix_spawn waits for less."""
+
+
+async def find_obstacles(pid: int) -> list[str]:
+    """Return the obstacles among the threads of local process `pid`."""
+    if has_lost_first(pid):
+        return [LOST_FIRST]
+    if not await wait_until(lambda: not _waits_in_vfork(pid), timeout_s=TIMEOUT_S):
+        return ["the process waits for a child made by vfork"]
+    return []
+
+
+def _list_states(pid: int) -> dict[int, str]:
+    """Return the states of all threads, as /proc has them; of none if the process is gone."""
+    states = {}
+    with contextlib.suppress(OSError):
+        for name in os.listdir(f"/proc/{pid}/task"):
+            with contextlib.suppress(OSError):
+                states[int(name)] = read_stat(int(name))[0]
+    return states
+
+
+def has_lost_first(pid: int) -> bool:
+    """Return whether the first thread of a process has ended while other threads run."""
+    states = _list_states(pid)
+    return states.get(pid) == "Z" and any(state not in "ZX" for state in states.values())
+
+
+def _waits_in_vfork(pid: int) -> bool:
+    for thread, state in _list_states(pid).items():
+        if state == "D":
+            with contextlib.suppress(OSError, ValueError):
+                call = read_record(f"/proc/{pid}/task/{thread}/syscall").split()[0]
+                if call != "running" and int(call) in VFORKS:
+                    return True
+    return False

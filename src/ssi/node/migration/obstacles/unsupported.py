@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Obstacles from state that CRIU would lose, or would reject with a message of its own."""
+
+from __future__ import annotations
+
+import array
+import collections
+import contextlib
+import ctypes
+import errno
+import fcntl
+import functools
+import os
+import re
+import socket
+import stat
+import struct
+import termios
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ssi.node.base.smallfiles import closing_fd, read_text
+from ssi.node.process.descriptors import OpenFiles, compare, find_sharers, flags_of, list_open
+from ssi.node.process.device import duplicated, duplicated_socket
+from ssi.node.userland.root import SYSROOT
+from ssi.node.userland.rootfiles import open_handle
+
+_EPOLL, _INOTIFY = "anon_inode:[eventpoll]", "anon_inode:inotify"
+_POLLED = re.compile(r"tfd:\s*(\d+)")
+_WATCHED = re.compile(r"sdev:([0-9a-f]+) .* fhandle-type:([0-9a-f]+) f_handle:([0-9a-f]+)")
+_IN_FLIGHT = re.compile(r"scm_fds:\s*([1-9]\d*)")
+
+_UDP_CORK = 1
+_MINOR_BITS = 20
+"""Of a device number in fdinfo."""
+_EPOLL_TARGET = 7  # KCMP_EPOLL_TFD
+
+_SCAN = struct.Struct("=12Q")
+_REGION = 3 * 8
+_SCAN_PAGES = 0xC0606610
+_GUARDED = 1 << 8
+_END = re.compile(r"^[0-9a-f]+-([0-9a-f]+) ", re.MULTILINE)
+_KERNELS = 1 << 47
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Yield such obstacles of a local process; raises FileNotFoundError."""
+    targets = dict(list_open(pid))
+    ordered = OpenFiles(pid, targets)
+    for fd, target in targets.items():
+        with contextlib.suppress(FileNotFoundError):
+            if target == _INOTIFY:
+                yield from _find_in_watch(pid, fd)
+            elif target == _EPOLL:
+                yield from _find_in_epoll(pid, fd, ordered)
+            elif target.startswith("socket:") and _is_corked(pid, fd):
+                yield f"descriptor {fd} is a UDP socket with UDP_CORK set"
+    yield from _find_in_flight(pid, targets)
+    if _has_guarded_pages(pid):
+        yield "the process has guarded pages (MADV_GUARD_INSTALL)"
+
+
+def _read_info(pid: int, fd: int) -> str:
+    return read_text(f"/proc/{pid}/fdinfo/{fd}")
+
+
+def _find_in_watch(pid: int, fd: int) -> Iterator[str]:
+    if has_unread(pid, fd):
+        yield f"descriptor {fd} has unread news of watched files (inotify)"
+    root = SYSROOT.stat().st_dev if SYSROOT.exists() else 0
+    for device, kind, handle in _WATCHED.findall(_read_info(pid, fd)):
+        is_on_root = divmod(int(device, 16), 1 << _MINOR_BITS) == (os.major(root), os.minor(root))
+        if is_on_root and (what := _describe_watched(int(kind, 16), bytes.fromhex(handle))):
+            yield f"descriptor {fd} watches {what} (inotify)"
+
+
+def has_unread(pid: int, fd: int) -> bool:
+    """Return whether an inotify descriptor has events; raises OSError."""
+    size = array.array("i", [0])
+    with duplicated(pid, fd) as mine:
+        fcntl.ioctl(mine, termios.FIONREAD, size)
+    return size[0] > 0
+
+
+def _describe_watched(kind: int, handle: bytes) -> str:
+    """Return why CRIU cannot find a file of the root by its handle, or ""."""
+    try:
+        found = open_handle(kind, handle, os.O_PATH)
+    except OSError as error:
+        return "a deleted file" if error.errno == errno.ESTALE else ""
+    with closing_fd(found):
+        status = os.fstat(found)
+    if not status.st_nlink:
+        return "a deleted file"
+    return "a symbolic link" if stat.S_ISLNK(status.st_mode) else ""
+
+
+def _is_corked(pid: int, fd: int) -> bool:
+    if not os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname").startswith(b"UDP"):
+        return False
+    # The descriptor may have been closed, or be another file's by now.
+    with contextlib.suppress(OSError), duplicated_socket(pid, fd) as one:
+        return bool(one.getsockopt(socket.IPPROTO_UDP, _UDP_CORK))
+    return False
+
+
+def _find_in_epoll(pid: int, fd: int, ordered: OpenFiles) -> Iterator[str]:
+    seen: collections.Counter[str] = collections.Counter()
+    for polled in _POLLED.findall(_read_info(pid, fd)):
+        slot = struct.pack("=3I", fd, int(polled), seen[polled])
+        seen[polled] += 1
+        compared = functools.partial(compare, pid, pid, _EPOLL_TARGET, second=slot)
+        # The polled file still has its descriptor number, or has another number by now.
+        if compared(int(polled)) != 0 and ordered.find(compared) is None:
+            yield (
+                f"descriptor {fd} waits for former descriptor {polled}, which another process "
+                "still has open (epoll)"
+            )
+
+
+def _find_in_flight(pid: int, targets: Mapping[int, str]) -> Iterator[str]:
+    """Tell of pipes of which one end has been sent by a socket, and not been received."""
+    sockets = [fd for fd, target in targets.items() if target.startswith("socket:")]
+    if not any(_IN_FLIGHT.search(_read_info(pid, fd)) for fd in sockets):
+        return
+    ends: dict[str, dict[int, int]] = {}
+    for fd, target in targets.items():
+        if target.startswith("pipe:"):
+            ends.setdefault(target, {})[flags_of(pid, fd) & os.O_ACCMODE] = fd
+    alone = [fd for found in ends.values() if len(found) == 1 for fd in found.values()]
+    for fd, others in find_sharers(pid, alone).items():
+        if not others:
+            yield f"descriptor {fd} is a pipe whose other end is in a socket, not received yet"
+
+
+def _has_guarded_pages(pid: int) -> bool:
+    region = ctypes.create_string_buffer(_REGION)
+    ends = (int(end, 16) for end in _END.findall(read_text(f"/proc/{pid}/maps")))
+    top = max((end for end in ends if end < _KERNELS), default=0)
+    if not top:
+        raise ProcessLookupError(errno.ESRCH, f"process {pid} is ending")
+    asked = _SCAN.pack(
+        _SCAN.size, 0, 0, top, 0, ctypes.addressof(region), 1, 1, 0, _GUARDED, 0, _GUARDED
+    )  # fmt: skip
+    with Path(f"/proc/{pid}/pagemap").open("rb", buffering=0) as pages:
+        try:
+            return bool(fcntl.ioctl(pages, _SCAN_PAGES, bytearray(asked)))
+        except OSError as error:
+            if error.errno in {errno.EINVAL, errno.ENOTTY}:
+                return False  # this kernel has no guarded pages
+            raise

@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A device that holds packets until their release, when the kernel routes them again."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import socket
+import struct
+from collections.abc import Iterable
+
+from ssi.node.base.waiting import by_own_thread
+
+DEVICE = "ssi-kept"
+CAPACITY = 5000
+"""The most packets that the device holds; the senders repeat further packets."""
+
+_TUN = "/dev/net/tun"
+_SET_DEVICE, _SET_PERSISTENT = 0x400454CA, 0x400454CB
+_TUN_WITHOUT_HEAD = 0x1001
+_SET_FLAGS, _SET_MTU, _SET_QUEUE_LENGTH = 0x8914, 0x8922, 0x8943
+_UP_AND_RUNS = 0x41
+_NAME = struct.Struct("16sH22x")
+_NUMBER = struct.Struct("16si20x")
+_MTU = 65535
+_MOST = 1 << 17
+_FLAGS, _SYN, _ACK = 13, 0x02, 0x10
+
+
+def drop_repeats(packets: Iterable[bytes]) -> list[bytes]:
+    """Return IP packets without the repeated SYNs of a client.
+
+    A repeat that reaches the server after the connection's end leaves a half-open connection
+    there, which delays the server's next move.
+    """
+    first: dict[bytes | int, bytes] = {}
+    for index, packet in enumerate(packets):
+        first.setdefault(_name_handshake(packet) or index, packet)
+    return list(first.values())
+
+
+def _name_handshake(packet: bytes) -> bytes:
+    """Return the addresses, ports and sequence number of a SYN; empty for another packet."""
+    if packet[0] >> 4 == 6:
+        protocol, addresses, segment = packet[6], packet[8:40], packet[40:]
+    else:
+        protocol, addresses, segment = packet[9], packet[12:20], packet[4 * (packet[0] & 15) :]
+    is_tcp = protocol == socket.IPPROTO_TCP and len(segment) > _FLAGS
+    return addresses + segment[:8] if is_tcp and segment[_FLAGS] & (_SYN | _ACK) == _SYN else b""
+
+
+class PacketBuffer:
+    """The device with the held packets."""
+
+    def __init__(self) -> None:
+        self._file = -1
+        self._releasing = asyncio.Lock()
+
+    def open(self) -> None:
+        """Hold arriving packets from now on; raises OSError.
+
+        Without ssid the device drops packets but still exists, so the packets go nowhere else.
+        """
+        if self._file >= 0:
+            return
+        file = os.open(_TUN, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
+        name = DEVICE.encode()
+        try:
+            fcntl.ioctl(file, _SET_DEVICE, _NAME.pack(name, _TUN_WITHOUT_HEAD))
+            fcntl.ioctl(file, _SET_PERSISTENT, 1)
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
+                fcntl.ioctl(line, _SET_QUEUE_LENGTH, _NUMBER.pack(name, CAPACITY))
+                fcntl.ioctl(line, _SET_MTU, _NUMBER.pack(name, _MTU))
+                fcntl.ioctl(line, _SET_FLAGS, _NAME.pack(name, _UP_AND_RUNS))
+        except OSError:
+            os.close(file)
+            raise
+        self._file = file
+
+    async def release(self) -> None:
+        """Reinject all held packets; a packet that is still to be held returns to the device."""
+        async with self._releasing:
+            if self._file >= 0:
+                await by_own_thread(self._release)
+
+    def _release(self) -> None:
+        held = []
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                held.append(os.read(self._file, _MOST))
+        for packet in drop_repeats(held):
+            with contextlib.suppress(OSError):  # as if the network had lost the packet
+                os.write(self._file, packet)

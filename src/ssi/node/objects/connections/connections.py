@@ -1,0 +1,428 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Connections that move with their process: their other ends notice no more than a pause.
+
+The source holds the packets for a process from when the process is frozen. The target holds the
+packets too, until the process resumes. The sockets left on the source end silently.
+
+A cluster address reaches any node: ssid notifies the director of a connection's new node. A
+connection with a node's own address, 127.0.0.1 or ::1 continues through that node: its home.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import errno
+import ipaddress
+import logging
+import math
+import struct
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
+
+from ssi.common.addresses import is_cluster_address, is_ipv6, pack
+from ssi.common.errors import NodeLost, SsiError
+from ssi.common.nodes import NodeNumber
+from ssi.node.base.settings import Settings
+from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import wait_until
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.listeners import Port, Protocol
+from ssi.node.objects.connections import moving, sockets
+from ssi.node.objects.connections.buffer import PacketBuffer
+from ssi.node.objects.connections.connection import NUMBERS, Connection, find_node, is_within
+from ssi.node.objects.connections.leftovers import Leftovers
+from ssi.node.objects.connections.moving import NONE, Moving
+from ssi.node.objects.connections.packets import Packets
+from ssi.node.objects.connections.routing import HELD, HERE, LOST, mark_of, node_of
+from ssi.node.objects.connections.rules import Map, name_port
+from ssi.node.process.descriptors import find_sharers
+
+logger = logging.getLogger(__name__)
+
+ACCEPTED_S = 4.0
+"""A process that is about to move may take so long to accept a pending connection. TCP repeats a
+lost step of the handshake after one second, and again after two more."""
+
+READ_S = 1.0
+"""A process that is about to move gets so long to read its datagrams."""
+
+LATE_MS = 10_000
+"""Packets in transit are forwarded for so long."""
+
+DIRECTORS = 3
+"""So many directors may die in a row while ssid tries to notify the director."""
+
+TAKES_OVER_S = 10.0
+
+
+class RouteAtHome(Request[None], kind="connections-lead"):
+    """Asks the home of connections to route their packets to `node`."""
+
+    connections: Sequence[Connection]
+    node: NodeNumber
+
+
+class RouteAtDirector(RouteAtHome, kind="address-lead"):
+    """Asks the director the same for connections with a cluster address."""
+
+
+class MovePorts(Request[None], kind="address-listens"):
+    """Asks the director to route ports to `node` instead of `former`."""
+
+    ports: Sequence[Port]
+    node: NodeNumber
+    former: NodeNumber
+
+
+class WaitOpened(Request[None], kind="connections-opened"):
+    """Asks a move's source to answer when it has released the clients that it queued."""
+
+    move: str
+
+
+@contextlib.asynccontextmanager
+async def _surviving() -> AsyncIterator[None]:
+    """Let a move continue whatever becomes of its connections."""
+    try:
+        yield
+    except OSError:
+        logger.exception("a move's connections")
+
+
+class Connections:
+    """The connections of processes that leave this node or arrive here."""
+
+    def __init__(self, settings: Settings, cluster: Cluster, rpc: Rpc, ics: Ics) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._packets = Packets(settings.interface)
+        self._buffer = PacketBuffer()
+        self._opening = asyncio.Lock()
+        """Lets ssid change the ports of only one process at a time."""
+        self._arrivals = Tasks()
+        """The waits for sources that still route the ports of a process here."""
+        self.leftovers = Leftovers(self._packets, cluster, rpc, ics)
+        self.on_listening: Callable[[], None] = lambda: None
+        """Is called when a process that listens has come here, or left."""
+        ics.serve(
+            RouteAtHome.answered_by(self._answer_route), WaitOpened.answered_by(self._answer_opened)
+        )
+
+    @property
+    def _node(self) -> int:
+        return self._rpc.node
+
+    # -- the sockets of a process ----------------------------------------------------------------
+
+    def find_obstacles(self, pid: int) -> Iterator[str]:
+        """Yield the sockets that keep a process on this node; raises OSError."""
+        its = sockets.list_of(pid)
+        for fd, one in its.items():
+            if what := self._describe_obstacle(one):
+                yield f"descriptor {fd} is {what}"
+        for fd, others in find_sharers(pid, its).items():
+            if users := sorted({other for other, _ in others}):
+                name = its[fd].protocol.upper()
+                more = f" and {len(users) - 1} more have" if len(users) > 1 else " has"
+                yield f"descriptor {fd} is a {name} socket that process {users[0]}{more} as well"
+
+    def has_any(self, pid: int) -> bool:
+        """Return whether a process has a connected or listening TCP or UDP socket."""
+        return bool(sockets.list_of(pid))
+
+    def _describe_obstacle(self, one: sockets.Socket) -> str:
+        name = one.protocol.upper()
+        if one.listens:
+            if one.own in {"0.0.0.0", "::"} or is_cluster_address(one.own):
+                return ""
+            verb = "that listens on" if one.protocol is Protocol.TCP else "on"
+            return f"a {name} socket {verb} port {one.own_port} of {one.own}"
+        if not one.other_port:
+            return ""
+        if is_ipv6(one.other) and ipaddress.ip_address(one.other).is_link_local:
+            return f"a {name} socket connected to {one.other}, a link-local address"
+        if self._find_home(one.own) is None:
+            return f"a {name} socket connected from {one.own}, an address of this node"
+        return ""
+
+    def _find_home(self, address: str) -> int | None:
+        """Return the node by which packets come to an address, 0 for any, None if none is known."""
+        if is_cluster_address(address):
+            return 0
+        return self._node if ipaddress.ip_address(address).is_loopback else find_node(address)
+
+    def _connect(self, its: Collection[sockets.Socket]) -> Iterator[Connection]:
+        """Yield the connection of each connected socket."""
+        routed = self._packets.read(Map.GOING) if its else {}
+        for one in its:
+            home = self._find_home(one.own)
+            if one.other_port and home is not None:
+                found = Connection(*one.ends, one.protocol, home)
+                # A connection by 127.0.0.1 may have come from another node.
+                node = node_of(routed.get(found.going, 0))
+                yield dataclasses.replace(found, home=node) if node else found
+
+    # -- on the source ---------------------------------------------------------------------------
+
+    async def close(self, move: str, pid: int) -> int:
+        """Hold back new connections to a process; return the number not accepted in time."""
+        its = sockets.list_of(pid).values()
+        ports = sorted({one.port for one in its if one.listens})
+        if not ports:
+            return 0
+        # Of two sources at once, each could take the other for the node that listens from now on.
+        await self._arrivals.wait()
+        Moving(ports=ports, pid=pid).save(move)
+        async with self._opening:
+            self._change({Map.BEGINNING: _mark_ports(ports, HELD)})
+
+        def count() -> int:
+            return _count_waiting(pid, ports, Protocol.TCP)
+
+        await wait_until(lambda: not _count_waiting(pid, ports, *Protocol), timeout_s=READ_S)
+        before = math.inf
+        # A busy server gets more time for as long as its queue shrinks.
+        while 0 < (waiting := count()) < before:
+            await wait_until(lambda: not count(), timeout_s=ACCEPTED_S)
+            before = waiting
+        return waiting
+
+    def hold(self, move: str, pid: int) -> None:
+        """Hold the packets to and from a frozen process; raises OSError.
+
+        If the process ends now, its peers may learn of the end only if no other node has the
+        process.
+        """
+        its = sockets.list_of(pid).values()
+        ports = sorted({one.port for one in its if one.listens})
+        if ports != list(self.list_of(move).ports):
+            raise OSError(errno.EAGAIN, "the process has just opened or closed a port")
+        if _count_waiting(pid, ports, Protocol.TCP):
+            raise OSError(errno.EAGAIN, "the process has not accepted some of them yet")
+        connections = list(self._connect(its))
+        if connections or ports:
+            Moving(connections, ports, pid).save(move)
+        self._hold_packets(connections)
+
+    def list_of(self, move: str) -> Moving:
+        """Return the connections and ports of a leaving process."""
+        return moving.find(move) or NONE
+
+    @_surviving()
+    async def follow(self, move: str, target: int) -> None:
+        """Route connections to the process's new node; nothing of them is left here."""
+        its = moving.find(move)
+        if its is None:
+            return
+        sockets.end(its.connections)
+        await self._notify_homes(its, target)
+        self._forward(its, target)
+        await self._buffer.release()
+        if its.ports:
+            Moving(ports=its.ports).save(move)
+        else:
+            moving.forget(move)
+
+    @_surviving()
+    async def open_ports(self, move: str, target: int) -> None:
+        """Release the clients that have begun to connect to a process that has moved away."""
+        its = moving.find(move)
+        if its is None:
+            return
+        async with self._opening:
+            self.on_listening()
+            director = await self._notify_director(MovePorts(its.ports, target, self._node))
+            mark = mark_of(director) if director != self._node else None
+            self._change({Map.BEGINNING: _mark_ports(its.ports, mark)})
+            await self._buffer.release()
+            self._change({Map.BEGINNING: _mark_ports(its.ports, None)})
+            moving.forget(move)
+
+    @_surviving()
+    async def stay(self, move: str) -> None:
+        """Undo the changes for a move: the process resumes here."""
+        its = moving.find(move)
+        if its is None:
+            return
+        try:
+            sockets.resume(its.pid)
+            self._change({Map.BEGINNING: _mark_ports(its.ports, None)})
+            self._open(its)
+        finally:
+            await self._end(move)
+
+    # -- on the target ---------------------------------------------------------------------------
+
+    def expect(self, move: str, its: Moving, source: int) -> None:
+        """Have a process that is restored here neither send nor miss anything; raises OSError."""
+        if its == NONE:
+            return
+        dataclasses.replace(its, source=source).save(move)
+        self._hold_packets(its.connections)
+
+    def list_expected(self, sources: Collection[int]) -> set[bytes]:
+        """Return the other ends, and own ports, of connections arriving from these nodes."""
+        return {
+            pack(one.other) + struct.pack(">HH", one.other_port, one.own_port)
+            for its in moving.list_all()
+            if its.source in sources
+            for one in its.connections
+        }
+
+    @_surviving()
+    async def begin(self, move: str) -> None:
+        """Let the process resume here."""
+        its = moving.find(move)
+        if its is None:
+            return
+        try:
+            if not self._rpc.is_alive(its.source):
+                await self._notify_homes(its, self._node)
+            self._open(its)
+        finally:
+            # The next ssid would take a remaining record for a failed move.
+            await self._end(move)
+        if its.ports:
+            self.on_listening()
+            self._arrivals.spawn(self._wait_opened(move, its.source))
+
+    async def _wait_opened(self, move: str, source: int) -> None:
+        try:
+            await self._rpc.ask(source, WaitOpened(move))
+        except SsiError as error:
+            logger.warning("node%d may still queue clients of a moved server: %s", source, error)
+
+    @_surviving()
+    async def refuse(self, move: str) -> None:
+        """Remove the connections of a copy that has ended here: the process stays on the source."""
+        its = moving.find(move)
+        if its is None:
+            return
+        sockets.end(its.connections)
+        self._forward(its, its.source)
+        await self._end(move)
+
+    # -- homes and the director ------------------------------------------------------------------
+
+    async def _notify_homes(self, its: Moving, target: int) -> None:
+        """Notify the director and the homes of the connections that the process is on `target`."""
+        for home in {one.home for one in its.connections} - {self._node, target}:
+            if home:
+                await self._notify_home(home, RouteAtHome(its.list_of(home), target))
+            else:
+                await self._notify_director(RouteAtDirector(its.list_of(home), target))
+
+    async def _notify_home(self, home: int, request: RouteAtHome) -> None:
+        try:
+            await self._rpc.ask(home, request)
+        except SsiError as error:
+            logger.warning("node%d does not lead connections on: %s", home, error)
+
+    async def _notify_director(self, request: Request[None]) -> int:
+        """Send a request to the director; return the director's node number."""
+        director = self._node
+        for _ in range(DIRECTORS):
+            try:
+                director = await self._find_director()
+                await self._rpc.ask(director, request)
+            except NodeLost:
+                continue  # another director takes over
+            except (SsiError, TimeoutError) as error:
+                logger.warning("the cluster's addresses do not lead on: %s", error)
+            break
+        return director
+
+    async def _find_director(self) -> int:
+        """Return the node that receives for the cluster's address; raises TimeoutError."""
+        cluster = self._cluster
+        async with asyncio.timeout(TAKES_OVER_S):
+            await cluster.changes.wait_for(lambda: cluster.state.view.init_node is not None)
+        return cluster.state.view.init_node or self._node
+
+    async def _answer_route(self, request: RouteAtHome, _: Call) -> None:
+        mark = mark_of(request.node)
+        self._change({Map.COMING: {one.coming: mark for one in request.connections}})
+
+    async def _answer_opened(self, request: WaitOpened, _: Call) -> None:
+        move = request.move
+        if not await wait_until(lambda: move not in moving.list_moves(), timeout_s=TAKES_OVER_S):
+            raise SsiError(f"the director has not answered for {TAKES_OVER_S:.0f} s")
+
+    # -- packets ---------------------------------------------------------------------------------
+
+    def _hold_packets(self, connections: Collection[Connection]) -> None:
+        """Hold the packets of both directions."""
+        self._change({
+            Map.COMING: {one.coming: HELD for one in connections},
+            # On the director IPVS would pass a held packet on, and take note of a FIN or a reset.
+            Map.GOING: {
+                one.going: LOST if is_cluster_address(one.other) else HELD for one in connections
+            },
+            # The process may have left this node a moment ago.
+            Map.AGAIN: {one.going: None for one in connections},
+        })  # fmt: skip
+
+    def _open(self, its: Moving) -> None:
+        """Let a process of this node send and receive again."""
+        coming: dict[bytes, int | None] = {one.coming: None for one in its.connections}
+        going: dict[bytes, int | None] = {one.going: None for one in its.connections}
+        for one in its.list_foreign(self._node):
+            coming[one.coming] = HERE
+            going[one.going] = None if is_within(one.other) else mark_of(one.home)
+        self._change({Map.COMING: coming, Map.GOING: going})
+
+    def _forward(self, its: Moving, node: int) -> None:
+        """Forward a process's packets to `node`, and drop the last packets of its sockets here.
+
+        Only the home of a connection forwards permanently. On the director IPVS forwards the
+        cluster's TCP connections: IPVS must see their ends, and the next client of a port.
+        """
+        directs = self._cluster.state.view.init_node == self._node
+        late = {
+            one.coming: None if directs and one.is_balanced else mark_of(node)
+            for one in its.connections if one.home != self._node
+        }  # fmt: skip
+        lost = {one.going: LOST for one in its.connections}
+        self._change({Map.COMING: late, Map.AGAIN: lost}, lasts_ms=LATE_MS)
+        self._change({
+            Map.COMING: {one.coming: mark_of(node) for one in its.list_of(self._node)},
+            Map.GOING: {one.going: None for one in its.connections},
+        })  # fmt: skip
+
+    def _change(
+        self, marks: Mapping[Map, Mapping[bytes, int | None]], *, lasts_ms: int = 0
+    ) -> None:
+        if any(marks.values()):
+            self._buffer.open()
+            self._packets.change(marks, lasts_ms=lasts_ms)
+
+    # -- moves -----------------------------------------------------------------------------------
+
+    async def _end(self, move: str) -> None:
+        await self._buffer.release()
+        moving.forget(move)
+
+    async def settle_others(self, moves: Collection[str]) -> None:
+        """Undo the changes of an earlier ssid for all moves but `moves`."""
+        for move in set(moving.list_moves()) - set(moves):
+            its = moving.find(move)
+            await (self.refuse(move) if its and its.source else self.stay(move))
+
+
+def _mark_ports(ports: Collection[Port], mark: int | None) -> dict[bytes, int | None]:
+    return {name_port(NUMBERS[port.protocol], port.number): mark for port in ports}
+
+
+def _count_waiting(pid: int, ports: Collection[Port], *protocols: Protocol) -> int:
+    """Count the connections and data on a process's ports that are not accepted or read yet."""
+    if not ports:
+        return 0
+    beginning = sum(one.begins and one.port in ports for _, one in sockets.list_all())
+    return beginning + sum(
+        one.unread for one in sockets.list_of(pid).values()
+        if one.listens and one.protocol in protocols
+    )  # fmt: skip

@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The TCP and UDP sockets of a moving process, recorded for the next ssid."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.wire import Natural
+from ssi.node.base.smallfiles import read_text, replace_file
+from ssi.node.cluster.state.listeners import Port
+from ssi.node.objects.connections.connection import Connection
+
+DIRECTORY = Path("/run/ssi/connections")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Moving:
+    """The connections and listening ports of a moving process."""
+
+    connections: Sequence[Connection] = ()
+    ports: Sequence[Port] = ()
+    pid: Natural = 0
+    source: Natural = 0
+    """The source of the move; 0: the process leaves this node."""
+
+    def list_of(self, home: int) -> list[Connection]:
+        """Return the connections that come by a node's address."""
+        return [one for one in self.connections if one.home == home]
+
+    def list_foreign(self, node: int) -> list[Connection]:
+        """Return the connections that come by the address of a node other than `node`."""
+        return [one for one in self.connections if one.home not in {0, node}]
+
+    def save(self, move: str) -> None:
+        """Write the record for the next ssid."""
+        DIRECTORY.mkdir(mode=0o700, exist_ok=True)
+        replace_file(DIRECTORY / move, wire.encode(self))
+
+
+NONE = Moving()
+
+
+def find(move: str) -> Moving | None:
+    """Return the sockets of a moving process, None for a process without sockets."""
+    try:
+        return wire.load(Moving, json.loads(read_text(DIRECTORY / move)))
+    except (OSError, ValueError):
+        return None
+
+
+def forget(move: str) -> None:
+    """Remove the record of a move that has succeeded or failed."""
+    (DIRECTORY / move).unlink(missing_ok=True)
+
+
+def list_moves() -> Iterator[str]:
+    """Yield the moves that are written down."""
+    if DIRECTORY.exists():
+        yield from (path.name for path in DIRECTORY.iterdir() if path.name.isalnum())
+
+
+def list_all() -> Iterator[Moving]:
+    """Yield the sockets of each process that is moving."""
+    return filter(None, map(find, list_moves()))

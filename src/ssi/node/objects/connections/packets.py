@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Holds, redirects or drops the packets of single connections.
+
+The kernel looks each packet up in a table of nftables, which marks the packet; the mark selects the
+route (ssi.node.objects.connections.routing). The table outlives ssid.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import struct
+from collections.abc import Mapping
+
+from ssi.node.base import nftables
+from ssi.node.base.netlink import Netlink
+from ssi.node.objects.connections.routing import MarkRoutes
+from ssi.node.objects.connections.rules import TABLE, Map, describe_table
+
+_AT_ONCE = 300
+
+
+class Packets:
+    """The table."""
+
+    def __init__(self, interface: str) -> None:
+        self._routes = MarkRoutes(interface)
+        self._is_there = False
+
+    def _prepare(self, line: Netlink) -> None:
+        """Make the table, unless an earlier ssid has done so."""
+        if self._is_there:
+            return
+        try:
+            line.ask(nftables.GET_TABLE, nftables.HEAD + nftables.string(1, TABLE))
+        except FileNotFoundError:
+            line.change(nftables.BEGIN, nftables.END, nftables.BATCH, describe_table())
+        self._is_there = True
+
+    def change(self, marks: Mapping[Map, Mapping[bytes, int | None]], *, lasts_ms: int = 0) -> None:
+        """Have packets get these marks from now on, or none, all at once; raises OSError."""
+        for mark in {mark for some in marks.values() for mark in some.values() if mark}:
+            self._routes.open(mark)
+        changes = []
+        for name, some in marks.items():
+            listed = list(some.items())
+            for start in range(0, len(listed), _AT_ONCE):
+                part = listed[start : start + _AT_ONCE]
+                keys = [(key, None) for key, _ in part]
+                new = [(key, struct.pack("=I", mark)) for key, mark in part if mark]
+                changes.append((nftables.DESTROY_ELEMENTS, nftables.elements(TABLE, name, keys)))
+                if new:
+                    changes.append((
+                        nftables.NEW_ELEMENTS,
+                        nftables.elements(TABLE, name, new, lasts_ms=lasts_ms),
+                    ))  # fmt: skip
+        with _opened() as line:
+            self._prepare(line)
+            line.change(nftables.BEGIN, nftables.END, nftables.BATCH, changes)
+
+    def read(self, name: Map) -> dict[bytes, int]:
+        """Return the marks in a map; raises OSError."""
+        found: dict[bytes, int] = {}
+        question = nftables.HEAD + nftables.string(1, TABLE) + nftables.string(2, name)
+        with _opened() as line, contextlib.suppress(FileNotFoundError):
+            for reply in line.dump(nftables.GET_ELEMENTS, question):
+                for key, value in nftables.read_elements(reply).items():
+                    found[key] = int.from_bytes(value, "little")
+        return found
+
+
+def _opened() -> contextlib.closing[Netlink]:
+    return contextlib.closing(Netlink(nftables.PROTOCOL))

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The TCP and UDP sockets of this node, as the kernel reports them."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import socket
+import struct
+from collections.abc import Collection, Iterator
+
+from ssi.node.base.netlink import Netlink
+from ssi.node.cluster.state.listeners import Port, Protocol
+from ssi.node.objects.connections.connection import NUMBERS, Connection, read_address
+from ssi.node.process.descriptors import list_open
+from ssi.node.process.device import duplicated_socket
+
+_SOCK_DIAG = 4
+_BY_FAMILY, _DESTROY = 20, 21
+_ASK = struct.Struct("=BBBxI")
+_ID = struct.Struct(">HH16s16sI8s")
+_REPLY = struct.Struct("=BBBB48sIIIII")
+_ALL = 0xFFFFFFFF
+_REPAIR = 19
+
+_BEGINS, _UNCONNECTED, _LISTENS = 3, 7, 10
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Socket:
+    """A socket that is bound or connected."""
+
+    protocol: Protocol
+    state: int
+    own: str
+    own_port: int
+    other: str
+    other_port: int
+    unread: int
+    """Unread bytes; for a listening socket, the connections that are not accepted yet."""
+    name: bytes = b""
+    """The request that names exactly this socket to the kernel."""
+
+    @property
+    def begins(self) -> bool:
+        """Return whether this is an incoming connection in its handshake, not accepted yet."""
+        return self.state == _BEGINS
+
+    @property
+    def listens(self) -> bool:
+        """Return whether clients may connect or send to the socket."""
+        unconnected = _LISTENS if self.protocol is Protocol.TCP else _UNCONNECTED
+        return self.state == unconnected and self.own_port > 0
+
+    @property
+    def port(self) -> Port:
+        """Return the local port."""
+        return Port(self.protocol, self.own_port)
+
+    @property
+    def ends(self) -> tuple[str, int, str, int]:
+        """Return addresses and ports."""
+        return self.own, self.own_port, self.other, self.other_port
+
+
+def _name(family: int, address: bytes) -> str:
+    return socket.inet_ntoa(address[:4]) if family == socket.AF_INET else read_address(address)
+
+
+def list_all() -> Iterator[tuple[int, Socket]]:
+    """Yield all sockets with their inodes; raises OSError.
+
+    A connection that is not accepted yet has inode 0.
+    """
+    with contextlib.closing(Netlink(_SOCK_DIAG)) as line:
+        for protocol in Protocol:
+            for family in socket.AF_INET, socket.AF_INET6:
+                question = _ASK.pack(family, NUMBERS[protocol], 0, _ALL) + bytes(_ID.size)
+                for reply in line.dump(_BY_FAMILY, question):
+                    kind, state, _, _, ends, _, unread, _, _, inode = _REPLY.unpack_from(reply)
+                    own_port, other_port, own, other, _, _ = _ID.unpack(ends)
+                    names = _name(kind, own), own_port, _name(kind, other), other_port
+                    name = _ASK.pack(kind, NUMBERS[protocol], 0, _ALL) + ends
+                    yield inode, Socket(protocol, state, *names, unread, name)
+
+
+def list_of(pid: int) -> dict[int, Socket]:
+    """Return a process's sockets by their descriptors, each socket once; raises OSError."""
+    fds = {
+        int(target.partition("[")[2].rstrip("]")): fd
+        for fd, target in list_open(pid) if target.startswith("socket:")
+    }  # fmt: skip
+    return {fds[inode]: one for inode, one in list_all() if inode in fds} if fds else {}
+
+
+def resume(pid: int) -> None:
+    """Resume the connections of a process that a killed CRIU has left paused."""
+    for fd, one in list_of(pid).items():
+        if one.protocol is Protocol.TCP and not one.listens:
+            # The socket may be closed, or the process may have ended.
+            with contextlib.suppress(OSError), duplicated_socket(pid, fd) as line:
+                if line.getsockopt(socket.IPPROTO_TCP, _REPAIR):
+                    line.setsockopt(socket.IPPROTO_TCP, _REPAIR, 0)
+
+
+def end(connections: Collection[Connection]) -> None:
+    """Destroy the remaining sockets of TCP connections; the kernel sends resets. Raises OSError."""
+    wanted = {one.ends for one in connections if one.protocol is Protocol.TCP}
+    # Without a socket's own name the kernel would destroy the listener on the port.
+    found = [one for _, one in list_all() if one.ends in wanted and one.protocol is Protocol.TCP]
+    with contextlib.closing(Netlink(_SOCK_DIAG)) as line:
+        for one in found:
+            with contextlib.suppress(FileNotFoundError):  # the socket has ended by itself
+                line.ask(_DESTROY, one.name)

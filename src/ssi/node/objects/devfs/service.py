@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's part of /devfs."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.objects.devfs.ends import Ends
+from ssi.node.objects.devfs.inodes import Inodes
+from ssi.node.objects.devfs.own import Own, StatDevice
+from ssi.node.objects.devfs.tree import Tree
+from ssi.node.objects.mount import DEVICES, open_channel
+from ssi.node.process.device import Device
+from ssi.node.userland.launcher import Launcher
+
+
+class Devices:
+    """Shows the devices of all nodes here, and answers other nodes about this node's devices."""
+
+    def __init__(
+        self, ics: Ics, launcher: Launcher, rpc: Rpc, device: Device, shown: asyncio.Event
+    ) -> None:
+        """`shown` is set when there is a /devfs."""
+        self._launcher = launcher
+        inodes = Inodes()
+        self._tree = Tree(inodes, rpc, ics, self._find_root)
+        self._shown = shown
+        device.serve_foreign(Ends(inodes, device.porter, rpc))
+        ics.serve(StatDevice.answered_by(Own(self._find_root).answer))
+
+    def _find_root(self) -> Path:
+        """Return the path by which ssid reaches the userland's /dev."""
+        return Path(f"/proc/{self._launcher.pid}/root/dev")
+
+    async def run(self) -> None:
+        """Take part, once the root is mounted, until cancelled."""
+        channel = await open_channel(self._launcher, DEVICES)
+        self._shown.set()  # waiters must also wake if there is no /devfs
+        if channel:
+            await channel.run(self._tree.answer)

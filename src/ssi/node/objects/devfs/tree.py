@@ -1,0 +1,264 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The contents of /devfs: a directory of devices for each node that is up.
+
+Each node also has an unlisted directory, which is /dev for that node's processes that run here
+(fuse-elsewhere.patch). The directory shows the home's devices, except that this node supplies the
+devices that are alike everywhere or belong to the running kernel. A terminal's number identifies
+its node. On the home itself all devices are local.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import re
+import stat
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from ssi.common.errors import SsiError, TimedOut
+from ssi.node.base import fuse
+from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fusechannel import answer_by
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.objects.devfs import streams
+from ssi.node.objects.devfs.inodes import (
+    HOME,
+    TERMINALS,
+    FileInfo,
+    Inodes,
+    encode_device,
+    terminal_node,
+)
+from ssi.node.objects.devfs.own import StatDevice
+
+SHORT_S = 1.0
+"""How long the kernel caches an entry: the device's node looks the path up again on each open."""
+
+TIMEOUT_S = 5.0
+LISTED_S = 5.0
+REMEMBERED = 32
+DIRECTORY = stat.S_IFDIR | 0o755
+NODE = re.compile(r"node([1-9]\d{0,3})")
+
+LONG_S = 1e6
+"""For files below the mount: the kernel looks them up itself, and notices their removal there."""
+
+OWN = frozenset({
+    "null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "tty", "ssi",
+    "ptmx", "shm", "mqueue", "hugepages", "log", "fuse", "cuse", "net", "futexes", "notices",
+})  # fmt: skip
+"""The names that visitors get from the node on which they run."""
+
+TTY = "tty"
+
+
+_DIRECTORY = FileInfo("", DIRECTORY, 0, 0, 0, 0, 2, 0)
+
+
+class Tree:
+    """Answers the kernel's requests."""
+
+    def __init__(self, inodes: Inodes, rpc: Rpc, ics: Ics, find_root: Callable[[], Path]) -> None:
+        """`find_root` returns this node's /dev."""
+        self._find_root = find_root
+        self._inodes = inodes
+        self._rpc = rpc
+        self._ics = ics
+        self._listed: dict[int, tuple[float, list[FileInfo]]] = {}
+        """The last listing of each directory, for a reader that continues the listing."""
+        self.answer = answer_by({
+            Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.READLINK: self._read_link,
+            Op.READDIRPLUS: self._list,
+        })  # fmt: skip
+
+    # -- lookups ---------------------------------------------------------------------------------
+
+    async def _ask(
+        self, node: int, path: str, *, inside: bool = False
+    ) -> tuple[FileInfo, list[FileInfo]]:
+        """Return the attributes and entries of a path on a node; raises OSError."""
+        entries, request = [], StatDevice(path, inside)
+        if not self._rpc.is_alive(node):
+            raise OSError(errno.ENOENT, f"node{node} is down")
+        try:
+            async with asyncio.timeout(TIMEOUT_S), self._ics.call(node, request) as stream:
+                stream.finish()
+                while entry := await stream.receive(FileInfo):
+                    entries.append(entry)
+                found = await stream.answer()
+        except (TimedOut, TimeoutError) as error:
+            raise OSError(errno.ETIMEDOUT, "no answer") from error
+        except SsiError as error:
+            raise OSError(errno.EIO, str(error)) from error
+        if found.info is None:
+            raise OSError(found.error, os.strerror(found.error))
+        return found.info, entries
+
+    def _entry(self, node: int, path: str, info: FileInfo) -> Entry:
+        number = self._inodes.number_of(node, path)
+        device = stat.S_ISCHR(info.mode) or stat.S_ISBLK(info.mode)
+        attributes = Attributes(
+            number, info.mode, info.size, info.uid, info.gid, info.mtime_ns,
+            fuse.FOREIGN if device else 0, encode_device(info.rdev), info.links,
+        )  # fmt: skip
+        return Entry(attributes, SHORT_S, SHORT_S)
+
+    def _node_entry(self, node: int) -> Entry:
+        here = node == self._rpc.node
+        number = self._inodes.number_of(node, "")
+        attributes = Attributes(number, DIRECTORY, flags=fuse.ELSEWHERE if here else 0, links=2)
+        return Entry(attributes, SHORT_S, SHORT_S)
+
+    async def _look_up(self, request: Request) -> bytes:
+        name = request.name
+        if request.node == fuse.ROOT and (match := HOME.fullmatch(name)):
+            return self._home_entry(int(match[1]), "", _DIRECTORY).pack()
+        if request.node == fuse.ROOT and (stream := streams.look_up(name)):
+            return stream.pack()
+        if request.node == fuse.ROOT:
+            match = NODE.fullmatch(name)
+            if not match or int(match[1]) not in self._rpc.alive:
+                raise FileNotFoundError(errno.ENOENT, name)
+            return self._node_entry(int(match[1])).pack()
+        node, above = self._inodes.find(request.node)
+        path = f"{above}/{name}".lstrip("/")
+        if node < 0:
+            return (await self._find_home_entry(-node, path)).pack()
+        info, _ = await self._ask(node, path)
+        return self._entry(node, path, info).pack()
+
+    async def _stat(self, request: Request) -> bytes:
+        if request.node == fuse.ROOT:
+            links = 2 + len(self._rpc.alive)
+            return fuse.pack_attributes(Attributes(fuse.ROOT, DIRECTORY, links=links), SHORT_S)
+        if streams.is_stream(request.node):
+            raise OSError(errno.ESTALE, "a stream has only the attributes in its name")
+        node, path = self._inodes.find(request.node)
+        if node < 0:
+            entry = await self._find_home_entry(-node, path)
+            return fuse.pack_attributes(entry.attributes, entry.attributes_s)
+        if not path:
+            return fuse.pack_attributes(self._node_entry(node).attributes, SHORT_S)
+        info, _ = await self._ask(node, path)
+        return fuse.pack_attributes(self._entry(node, path, info).attributes, SHORT_S)
+
+    async def _read_link(self, request: Request) -> bytes:
+        info, _ = await self._ask(*self._inodes.find(request.node))
+        if not info.target:
+            raise OSError(errno.EINVAL, "no link")
+        return info.target.encode(errors="surrogateescape")
+
+    # -- /dev of visitors ------------------------------------------------------------------------
+
+    def _is_own(self, home: int, path: str) -> bool:
+        """Return whether this node supplies a name in the /dev of visitors from `home`."""
+        above, _, name = path.rpartition("/")
+        if above == TERMINALS:
+            return name == "ptmx" or terminal_node(name) == self._rpc.node
+        return not above and path != TERMINALS and (home == self._rpc.node or path in OWN)
+
+    def _home_entry(self, home: int, path: str, info: FileInfo) -> Entry:
+        """Return the entry for a foreign file."""
+        if not stat.S_ISDIR(info.mode):
+            return self._entry(home, path, info)
+        # A directory has only one name, so its number differs from the number under /devfs/nodeN.
+        number = self._inodes.number_of(-home, path)
+        attributes = Attributes(number, info.mode, 0, info.uid, info.gid, info.mtime_ns, links=2)
+        # Each path walk checks the directory's mode, which must not need ssid for /dev/null.
+        valid_s = LONG_S if info is _DIRECTORY else SHORT_S
+        return Entry(attributes, valid_s, valid_s)
+
+    def _own_entry(self, home: int, path: str, status: os.stat_result) -> Entry:
+        number = self._inodes.number_of(-home, path)
+        flags = fuse.COVERED | (fuse.TERMINAL if path == TTY else 0)
+        attributes = Attributes(
+            number, status.st_mode, status.st_size, status.st_uid, status.st_gid, flags=flags,
+            rdev=encode_device(status.st_rdev), links=status.st_nlink,
+        )  # fmt: skip
+        return Entry(attributes, LONG_S, LONG_S)
+
+    async def _find_home_entry(self, home: int, path: str) -> Entry:
+        """Return the entry for a name in the /dev of visitors from `home`."""
+        if path in {"", TERMINALS}:
+            return self._home_entry(home, path, _DIRECTORY)
+        if self._is_own(home, path):
+            status = await asyncio.to_thread((self._find_root() / path).lstat)
+            return self._own_entry(home, path, status)
+        node = home
+        above, _, name = path.rpartition("/")
+        if above == TERMINALS and not (node := terminal_node(name)):
+            raise FileNotFoundError(errno.ENOENT, path)
+        info, _ = await self._ask(node, path)
+        return self._home_entry(node, path, info)
+
+    async def _list_home(self, request: Request, home: int, path: str) -> list[tuple[str, Entry]]:
+        def below(name: str) -> str:
+            return f"{path}/{name}".lstrip("/")
+
+        own = {}
+        if path in {"", TERMINALS}:
+            found = await asyncio.to_thread(_list_directory, self._find_root() / path)
+            own = {
+                name: self._own_entry(home, below(name), status)
+                for name, status in found.items() if self._is_own(home, below(name))
+            }  # fmt: skip
+            if not path:
+                own[TERMINALS] = self._home_entry(home, TERMINALS, _DIRECTORY)
+        infos: list[FileInfo] = []
+        if home != self._rpc.node:
+            try:
+                infos = await self._read_directory(
+                    request.node, home, path, fresh=not request.reading[1]
+                )
+            except OSError:
+                # The home is lost; the local devices remain usable.
+                if not own:
+                    raise
+        others = {
+            info.name: self._home_entry(home, below(info.name), info)
+            for info in infos if not self._is_own(home, below(info.name))
+        }  # fmt: skip
+        return sorted({**others, **own}.items())
+
+    # -- directories -----------------------------------------------------------------------------
+
+    async def _list(self, request: Request) -> bytes:
+        if request.node == fuse.ROOT:
+            nodes = sorted(self._rpc.alive)
+            parts = [(f"node{node}", self._node_entry(node)) for node in nodes]
+            return fuse.pack_listing(parts, request)
+        node, above = self._inodes.find(request.node)
+        if node < 0:
+            return fuse.pack_listing(await self._list_home(request, -node, above), request)
+        infos = await self._read_directory(request.node, node, above, fresh=not request.reading[1])
+        parts = [
+            (info.name, self._entry(node, f"{above}/{info.name}".lstrip("/"), info))
+            for info in infos
+        ]
+        return fuse.pack_listing(parts, request)
+
+    async def _read_directory(
+        self, number: int, node: int, path: str, *, fresh: bool
+    ) -> list[FileInfo]:
+        known = self._listed.get(number)
+        if known and not fresh and time.monotonic() - known[0] < LISTED_S:
+            return known[1]
+        _, infos = await self._ask(node, path, inside=True)
+        self._listed[number] = time.monotonic(), infos
+        while len(self._listed) > REMEMBERED:
+            self._listed.pop(next(iter(self._listed)))
+        return infos
+
+
+def _list_directory(path: Path) -> dict[str, os.stat_result]:
+    with os.scandir(path) as entries:
+        found = {}
+        for entry in entries:
+            with contextlib.suppress(FileNotFoundError):
+                found[entry.name] = entry.stat(follow_symlinks=False)
+        return found

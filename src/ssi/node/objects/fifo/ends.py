@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's ends of FIFOs whose pipes are on other nodes: the home performs the calls."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import errno
+
+from ssi.common.errors import SsiError
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.objects import Home, Table, check_name
+from ssi.node.cluster.state.state import State
+from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.messages import AttachEnds, CancelOpen, ListEnds, OpenFifo
+from ssi.node.porter.frames import Kind, RouteFlag
+from ssi.node.porter.opened import FarEnd, FarEnds
+from ssi.node.porter.porter import Porter
+from ssi.node.process.device import HERE, Wanted
+
+LATE_S = 5.0
+"""The lowest member claims a dead node's pipe that no node has claimed within this time."""
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class End(FarEnd):
+    """An end of a foreign FIFO."""
+
+    name: str
+    flags: int
+    closing: bool = False
+
+
+class Ends(FarEnds[End]):
+    """This node's ends of foreign FIFOs."""
+
+    def __init__(self, homes: Homes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
+        super().__init__(Kind.FIFO, End, porter, rpc, RouteFlag.MOVES)
+        self._homes = homes
+        self._tasks = Tasks()
+        ics.serve(
+            ListEnds.answered_by(self._answer_ends), AttachEnds.answered_by(self._answer_attached)
+        )
+
+    # -- opening and closing ---------------------------------------------------------------------
+
+    async def open(self, number: int, name: str, flags: int) -> int:
+        """Return a handle, or HERE if the kernel's own pipe is to be opened; raises OSError."""
+        if end := self._find_opened(number):
+            return self._handle(end)
+        return await self._insist(number, self._homes, lambda: self._try_open(number, name, flags))
+
+    async def _try_open(self, number: int, name: str, flags: int) -> int | None:
+        """Return the handle, or HERE; None if the caller should retry."""
+        home = await self._homes.claim(name, errno.ENFILE)
+        if home == self._homes.own and self._homes.stays_here(name):
+            self._homes.enter(name, number)
+            return HERE
+        if home is None or home == self._homes.own:
+            return None
+        if (opened := await self._ask(number, home.node, OpenFifo(number, name, flags))) is None:
+            return None
+        home = Home(home.node, opened.boot)
+        return self._handle(self._add(number, home, opened.result, name, flags))
+
+    async def cancel(self, wanted: Wanted) -> None:
+        """Cancel a pending open."""
+        if (node := self._opening.get(wanted.number)) is None:
+            return
+        self._given_up.add(wanted.number)
+        if node:
+            with contextlib.suppress(SsiError):
+                await self._rpc.ask(node, CancelOpen(wanted.number))
+
+    async def close(self, handle: int) -> None:
+        """Close the end after its last descriptor, and wait for the close."""
+        if end := self._find(handle):
+            end.closing = True
+            await self._porter.close(end.home.owner, Kind.FIFO, end.end)
+            self._forget(end)
+
+    def end_pipe(self, number: int, name: str, opens: int) -> None:
+        """Record that the kernel's own pipe is gone, which served `opens` opens."""
+        self._homes.leave(name, number, opens)
+
+    # -- after the death of a home ---------------------------------------------------------------
+
+    def on_change(self, before: State, now: State) -> None:
+        """Claim a dead node's FIFOs: at once if used here, else later as the lowest member."""
+        homeless = self._homes.list_homeless()
+        for name in homeless & {end.name for end in self}:
+            self._tasks.spawn(self._claim(name))
+        if homeless and now.view.alive != before.view.alive:
+            self._tasks.spawn(self._claim_rest())
+
+    async def _claim(self, name: str) -> None:
+        with contextlib.suppress(OSError):
+            await self._homes.claim(name)
+
+    async def _claim_rest(self) -> None:
+        await asyncio.sleep(LATE_S)
+        if self._homes.is_lowest():
+            for name in self._homes.list_homeless():
+                await self._claim(name)
+
+    async def _answer_ends(self, request: ListEnds, _: Call) -> list[tuple[int, int]]:
+        name = check_name(Table.FIFO, request.name)
+        return [
+            (end.serial, end.flags)
+            for end in self
+            if end.name == name and not end.closing and end.home.boot != request.boot
+        ]
+
+    async def _answer_attached(self, request: AttachEnds, call: Call) -> list[int]:
+        closed = []
+        for serial, named in request.ends:
+            end = self._find(serial)
+            if end is None or end.closing:
+                closed.append(named)
+                continue
+            end.home, end.end = Home(call.node, request.boot), named
+            self._save(end)
+            self._route(end)
+        return closed

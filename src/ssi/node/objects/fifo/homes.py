@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The homes of FIFOs: the pipe is in the kernel of the first node that opened the FIFO.
+
+The home's own processes use the pipe as without a cluster, unseen by ssid. ssid only counts the
+opens that were let through (`enter`), and learns that all are closed when the pipe is gone
+(`leave`). ssid keeps the counts in a file, as the kernel reports each event only once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError
+from ssi.node.base.smallfiles import replace_file
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.objects import Table, check_name
+from ssi.node.porter import homes
+
+FILE = Path("/run/ssi/fifos.json")
+LINGER_S = 5.0
+"""How long an unused pipe keeps its home: a script may reopen the FIFO soon."""
+
+REMEMBERED = 200
+
+
+class _Saved(wire.Record):
+    """The contents of FILE."""
+
+    own: Mapping[str, int]
+    seen: list[int]
+
+
+class Homes(homes.Homes):
+    """The homes of all FIFOs that this node knows."""
+
+    def __init__(self, cluster: Cluster, path: Path = FILE) -> None:
+        super().__init__(cluster, Table.FIFO)
+        self._gathering = homes.Homes(cluster, Table.GATHERING)
+        self._path = path
+        self._own: collections.Counter[str] = collections.Counter()
+        """Opens by this node's processes that are not known to be over."""
+        self._seen: collections.deque[int] = collections.deque(maxlen=REMEMBERED)
+        """The kernel's last requests, so that a repeated request does not count twice."""
+        self._leaving: set[str] = set()
+        """The FIFOs whose release has not reached all nodes yet."""
+        self._lingering: dict[str, asyncio.TimerHandle] = {}
+        self._tasks = Tasks()
+        self.is_used: Callable[[str], bool] = lambda _: False
+        """Whether other nodes use a pipe of this node."""
+        with contextlib.suppress(OSError, ProtocolError):
+            saved = wire.load(_Saved, wire.decode(path.read_bytes()))
+            self._own.update({check_name(Table.FIFO, name): n for name, n in saved.own.items()})
+            self._seen.extend(saved.seen)
+
+    def stays_here(self, name: str) -> bool:
+        """Return whether the pipe is here, with all its ends, and stays."""
+        return self.is_here(name) and name not in self._leaving | self.list_gathering()
+
+    def list_gathering(self) -> set[str]:
+        """Return the FIFOs that are to be gathered here."""
+        return {name for name, home in self._gathering.all.items() if home == self.own}
+
+    def list_homeless(self) -> set[str]:
+        """Return the FIFOs whose home is dead."""
+        return {name for name, home in self.all.items() if not self.is_alive(home)}
+
+    async def settle(self, name: str) -> None:
+        """Record that all ends of a FIFO are gathered here."""
+        await self._gathering.release(name)
+
+    # -- users of the local pipes ----------------------------------------------------------------
+
+    def enter(self, name: str, number: int) -> None:
+        """Count the open request `number`, which ssid lets through to the kernel's pipe."""
+        self._count(name, number, 1)
+
+    def leave(self, name: str, number: int, opens: int) -> None:
+        """Subtract `opens` opens, whose pipe the request `number` reports gone."""
+        self._count(name, number, -opens)
+        self.release_later(name)
+
+    def _count(self, name: str, number: int, more: int) -> None:
+        if number in self._seen:
+            return
+        self._seen.append(number)
+        self._own[name] += more
+        self._own += collections.Counter()  # drops the unused FIFOs
+        replace_file(self._path, wire.encode(_Saved(self._own, list(self._seen))))
+
+    def _is_idle(self, name: str) -> bool:
+        return not self._own[name] and not self.is_used(name)
+
+    def release_later(self, name: str) -> None:
+        """Release an unused pipe after a delay."""
+        if self._is_idle(name) and name not in self._lingering:
+            loop = asyncio.get_running_loop()
+            self._lingering[name] = loop.call_later(LINGER_S, self._end_lingering, name)
+
+    def release_all_later(self) -> None:
+        """Check all local pipes: a new ssid does not know how long they have been idle."""
+        for name in filter(self.is_here, self.all):
+            self.release_later(name)
+
+    def _end_lingering(self, name: str) -> None:
+        del self._lingering[name]
+        self.give_up(name)
+
+    def give_up(self, name: str) -> bool:
+        """Release the pipe if unused; return whether the release has begun."""
+        if not self.stays_here(name) or not self._is_idle(name):
+            return False
+        self._leaving.add(name)
+        self._tasks.spawn(self._leave(name))
+        return True
+
+    async def _leave(self, name: str) -> None:
+        await self.release(name)
+        self._leaving.discard(name)

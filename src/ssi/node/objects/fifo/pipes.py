@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's pipes that other nodes use; the porter holds their ends."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import errno
+import os
+
+from ssi.common.errors import NodeLost
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.objects import Table, check_name
+from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.messages import AttachEnds, CancelOpen, ListEnds, OpenFifo
+from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
+from ssi.node.porter.opened import Opened
+from ssi.node.porter.porter import Porter
+from ssi.node.userland.rootfiles import pack_name, read_name
+
+GATHERED = 1 << 62
+"""Set in the id of an order for an end that was open before."""
+
+FLAGS = os.O_ACCMODE | os.O_NONBLOCK
+
+
+class Pipes:
+    """This node's pipes that other nodes use."""
+
+    def __init__(self, homes: Homes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
+        self._homes = homes
+        self._porter = porter
+        self._rpc = rpc
+        self._opening: collections.Counter[str] = collections.Counter()
+        self._gathering: set[str] = set()
+        self._tasks = Tasks()
+        homes.is_used = self._is_used
+        porter.on_close[Kind.FIFO] = lambda end: homes.release_later(read_name(end.about))
+        ics.serve(
+            OpenFifo.answered_by(self._answer_open), CancelOpen.answered_by(self._answer_cancel)
+        )
+
+    def _is_used(self, name: str) -> bool:
+        if not self._porter.is_ready or self._opening[name]:
+            return True
+        packed = pack_name(name)
+        return any(
+            end.kind is Kind.FIFO and end.about == packed for end in self._porter.ends.values()
+        )
+
+    # -- requests of other nodes -----------------------------------------------------------------
+
+    async def _open(self, node: int, number: int, name: str, flags: int, how: int = 0) -> int:
+        """Return a new end for a node, or a negative errno."""
+        call = Frame(
+            Type.CALL, Kind.FIFO, Operation.OPEN, how, value=flags & FLAGS, data=pack_name(name)
+        )
+        return (await self._porter.do(self._porter.owner(node), number, call)).result
+
+    async def _answer_open(self, request: OpenFifo, call: Call) -> Opened | None:
+        name = check_name(Table.FIFO, request.name)
+        if not self._homes.stays_here(name) or self._homes.give_up(name):
+            return None
+        self._opening[name] += 1
+        try:
+            end = await self._open(call.node, request.number, name, request.flags)
+        finally:
+            self._opening[name] -= 1
+            self._homes.release_later(name)
+        return Opened(-errno.ENOENT if end == -errno.ESTALE else end, self._homes.own.boot)
+
+    async def _answer_cancel(self, request: CancelOpen, call: Call) -> None:
+        self._porter.cancel(self._porter.owner(call.node), Kind.FIFO, request.number)
+
+    # -- deaths ----------------------------------------------------------------------------------
+
+    def on_change(self) -> None:
+        """Take over the FIFOs whose new home is this node."""
+        for name in self._homes.list_gathering() - self._gathering:
+            self._gathering.add(name)
+            self._tasks.spawn(self._gather(name))
+
+    async def _gather(self, name: str) -> None:
+        """Reopen all nodes' ends of a FIFO here, before any node resumes its calls."""
+        try:
+            nodes = sorted(self._rpc.alive)
+            opened = {node: await self._open_for(node, name) for node in nodes}
+            for node, ends in opened.items():
+                await self._attach(node, ends)
+            await self._homes.settle(name)
+        finally:
+            self._gathering.discard(name)
+            self._homes.release_later(name)
+
+    async def _open_for(self, node: int, name: str) -> list[tuple[int, int]]:
+        ends = []
+        with contextlib.suppress(NodeLost):
+            for serial, flags in await self._rpc.ask(node, ListEnds(name, self._homes.own.boot)):
+                end = await self._open(node, GATHERED | serial, name, flags, Flag.STANDS)
+                if end > 0:
+                    ends.append((serial, end))
+        return ends
+
+    async def _attach(self, node: int, ends: list[tuple[int, int]]) -> None:
+        with contextlib.suppress(NodeLost):
+            for end in await self._rpc.ask(node, AttachEnds(self._homes.own.boot, ends)):
+                await self._porter.close_for(self._porter.owner(node), Kind.FIFO, end)

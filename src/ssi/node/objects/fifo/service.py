@@ -1,0 +1,36 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's service for the FIFOs of the shared root."""
+
+from __future__ import annotations
+
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.state import State
+from ssi.node.objects.fifo.ends import Ends
+from ssi.node.objects.fifo.homes import Homes
+from ssi.node.objects.fifo.pipes import Pipes
+from ssi.node.porter.porter import Porter
+from ssi.node.process.device import Device
+
+
+class Fifos:
+    """Connects the parts of the FIFO service."""
+
+    def __init__(
+        self, cluster: Cluster, ics: Ics, porter: Porter, rpc: Rpc, device: Device
+    ) -> None:
+        self._homes = Homes(cluster)
+        self._porter = porter
+        self._ends = Ends(self._homes, porter, rpc, ics)
+        self._pipes = Pipes(self._homes, porter, rpc, ics)
+        device.serve_fifos(self._ends)
+
+    async def run(self) -> None:
+        """Take part from now on."""
+        await self._porter.follow_objects(self._on_change)
+        self._homes.release_all_later()
+
+    def _on_change(self, before: State, now: State) -> None:
+        self._pipes.on_change()
+        self._ends.on_change(before, now)

@@ -1,0 +1,241 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""System V IPC calls that need more than an operation on one object.
+
+ssid judges these calls; the porter forwards the other calls to the object's home.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+
+from ssi.common.errors import NodeLost
+from ssi.node.base.caller import Caller, read_caller, read_memory
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.objects import Home
+from ssi.node.objects.ipc import requests
+from ssi.node.objects.ipc.homes import IpcHomes, key_name
+from ssi.node.objects.ipc.indexes import Indexes
+from ssi.node.objects.ipc.objects import ControlSegment, GetObject, Objects
+from ssi.node.objects.ipc.requests import CREAT, ROOT, SET, STAT, Kind
+from ssi.node.objects.ipc.segments import Segments
+from ssi.node.porter.porter import Porter
+from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Listener, Verdict
+
+# x86-64
+SHMGET, SHMAT, SHMCTL = 29, 30, 31
+SEMGET, SEMCTL = 64, 66
+MSGGET, MSGCTL = 68, 71
+
+MOST_MEMORY = 2**63 - 1
+
+LIMITS = 3
+"""IPC_INFO: the answer is the same on every node."""
+
+COUNTS = {Kind.SEMAPHORES: 19, Kind.QUEUE: 12, Kind.MEMORY: 14}
+"""SEM_INFO and so on."""
+
+BY_INDEX = {Kind.SEMAPHORES: 18, Kind.QUEUE: 11, Kind.MEMORY: 13}
+"""SEM_STAT and so on."""
+
+BY_INDEX_ANY = {Kind.SEMAPHORES: 20, Kind.QUEUE: 13, Kind.MEMORY: 15}
+"""SEM_STAT_ANY and so on, which need no read permission."""
+
+LOCKING = {11, 12}
+"""SHM_LOCK and SHM_UNLOCK: the kernel checks permission, and does nothing if nodes share."""
+
+SIZE = 112
+"""The size of struct shmid_ds."""
+
+RESTARTS_ALWAYS = 513
+"""ERESTARTNOINTR: the call restarts, even after a signal handler."""
+
+
+class Calls:
+    """Judges System V IPC calls."""
+
+    def __init__(
+        self, homes: IpcHomes, porter: Porter, objects: Objects, segments: Segments,
+        indexes: Indexes, rpc: Rpc, listener: Listener,
+    ) -> None:  # fmt: skip
+        self._homes = homes
+        self._porter = porter
+        self._objects = objects
+        self._segments = segments
+        self._indexes = indexes
+        self._rpc = rpc
+        self._listener = listener
+
+    def serve(self, judges: dict[int, Judge]) -> None:
+        """Register the judges of these calls."""
+        for kind, number in zip(Kind, (SEMGET, MSGGET, SHMGET), strict=True):
+            judges[number] = _ours(partial(self._get, kind))
+        for kind, number in zip(Kind, (SEMCTL, MSGCTL, SHMCTL), strict=True):
+            judges[number] = _ours(partial(self._control, kind))
+        judges[SHMAT] = _ours(self._attach)
+
+    # -- keys ------------------------------------------------------------------------------------
+
+    async def _get(self, kind: Kind, call: HeldCall) -> Verdict:
+        key, flags = call.int_at(0), call.int_at(1 if kind is Kind.QUEUE else 2)
+        size = 0
+        if kind is Kind.SEMAPHORES:
+            size = call.int_at(1)
+        elif kind is Kind.MEMORY:
+            size = min(call.arguments[1], MOST_MEMORY)
+        caller = read_caller(call.thread)
+
+        async def find() -> Home | None:
+            name = key_name(kind, key)
+            if name not in self._homes.keys.all and not flags & CREAT:
+                raise FileNotFoundError(errno.ENOENT, "no object has this key")
+            return await self._homes.keys.claim(name)
+
+        async def attempt(home: Home) -> Verdict | None:
+            if home == self._homes.own:
+                return CONTINUE if self._objects.let_make(kind, key, caller.pid) else None
+            request = GetObject(home.boot, kind, key, size, flags, caller)
+            return await self._get_there(home, request)
+
+        return await self._at_home(call, find, attempt)
+
+    async def _at_home(
+        self, call: HeldCall, find: Callable[[], Awaitable[Home | None]],
+        attempt: Callable[[Home], Awaitable[Verdict | None]],
+    ) -> Verdict:  # fmt: skip
+        """Repeat an attempt at the object's current home until a verdict comes."""
+        while not self._listener.is_signalled(call):
+            try:
+                home = await find()
+            except OSError as error:
+                return Verdict(error=error.errno or errno.EIO)
+            if home and self._homes.is_alive(home):
+                with contextlib.suppress(NodeLost):
+                    if verdict := await attempt(home):
+                        return verdict
+            await self._homes.wait_change()
+        return Verdict(error=RESTARTS_ALWAYS)
+
+    async def _get_there(self, home: Home, request: GetObject) -> Verdict | None:
+        """Return the verdict of a key's home; None if the node is no longer the home."""
+        if (result := await self._rpc.ask(home.node, request)) is None:
+            return None
+        if result >= 0 and request.kind is not Kind.MEMORY:
+            # A node that knows an object keeps a snapshot.
+            await self._porter.ask(home.owner, requests.fetch_snapshot(request.kind, result))
+        return _read(result, b"")
+
+    # -- memory ----------------------------------------------------------------------------------
+
+    async def _find_segment(self, identifier: int) -> Home:
+        home = self._homes.home_of(Kind.MEMORY, identifier) if identifier >= 0 else None
+        if home is None:
+            raise OSError(errno.EINVAL, "no such segment")
+        return home
+
+    async def _attach(self, call: HeldCall) -> Verdict:
+        """Bring the segment to this node, then let the kernel continue the call."""
+        identifier, caller = call.int_at(0), read_caller(call.thread)
+
+        async def attempt(home: Home) -> Verdict | None:
+            if home == self._homes.own:
+                return CONTINUE
+            error = await self._segments.bring(home, identifier, caller)
+            if error is None:
+                return None
+            return Verdict(error=error) if error else CONTINUE
+
+        return await self._at_home(call, partial(self._find_segment, identifier), attempt)
+
+    def _is_local(self, kind: Kind, identifier: int, command: int) -> bool:
+        """Return whether a call concerns an unshared local segment; a removal never does."""
+        if kind is not Kind.MEMORY or command not in {SET, STAT} or identifier < 0:
+            return False
+        home = self._homes.home_of(kind, identifier)
+        return home == self._homes.own and not self._segments.is_shared(identifier)
+
+    async def _control_memory(self, call: HeldCall, command: int, address: int) -> Verdict:
+        caller, identifier = read_caller(call.thread), call.int_at(0)
+        if command == SET:
+            data = read_memory(call.thread, address, SIZE)
+            return await self._do_to_memory(call, identifier, command, caller, data)
+        verdict = await self._do_to_memory(call, identifier, command, caller)
+        return _write(verdict, address)
+
+    async def _do_to_memory(
+        self, call: HeldCall, identifier: int, command: int, caller: Caller, data: bytes = b""
+    ) -> Verdict:
+        """Ask a segment's home to perform IPC_STAT or IPC_SET."""
+
+        async def attempt(home: Home) -> Verdict | None:
+            request = ControlSegment(home.boot, identifier, command, caller, data)
+            done = await self._rpc.ask(home.node, request)
+            return None if done is None else _read(*done)
+
+        return await self._at_home(call, partial(self._find_segment, identifier), attempt)
+
+    # -- all objects -----------------------------------------------------------------------------
+
+    async def _control(self, kind: Kind, call: HeldCall) -> Verdict:
+        at = 2 if kind is Kind.SEMAPHORES else 1
+        command, address = call.int_at(at), call.arguments[at + 1]
+        if self._is_local(kind, call.int_at(0), command) or command == LIMITS:
+            return CONTINUE
+        if command == COUNTS[kind]:
+            highest, data = await self._indexes.count(kind, read_caller(call.thread).pid)
+            return Verdict(highest, written=(address, data))
+        if command in {BY_INDEX[kind], BY_INDEX_ANY[kind]}:
+            return await self._stat_by_index(call, kind, command, address)
+        if kind is Kind.MEMORY and command in LOCKING:
+            return await self._attach(call)
+        if kind is Kind.MEMORY and command in {SET, STAT}:
+            return await self._control_memory(call, command, address)
+        return Verdict(error=errno.EINVAL)
+
+    async def _stat_by_index(
+        self, call: HeldCall, kind: Kind, command: int, address: int
+    ) -> Verdict:
+        """Perform IPC_STAT on the object at an index, and return its identifier."""
+        caller = read_caller(call.thread)
+        found = await self._indexes.find(kind, caller.pid, call.int_at(0))
+        home = None if found is None else self._homes.home_of(kind, found)
+        if found is None or home is None:
+            return Verdict(error=errno.EINVAL)
+        reader = ROOT if command == BY_INDEX_ANY[kind] else caller
+        if kind is Kind.MEMORY:
+            verdict = await self._do_to_memory(call, found, STAT, reader)
+        else:
+            frame = requests.control(kind, found, STAT, reader)
+            done = await self._porter.ask(home.owner, frame)
+            verdict = _read(done.result, done.data)
+        return _write(dataclasses.replace(verdict, result=found), address)
+
+
+def _ours(judge: Judge) -> Judge:
+    """Wrap a judge so that the kernel handles callers in a private IPC namespace."""
+    own = Path("/proc/self/ns/ipc").stat().st_ino
+
+    async def judge_ours(call: HeldCall) -> Verdict:
+        try:
+            if Path(f"/proc/{call.thread}/ns/ipc").stat().st_ino != own:
+                return CONTINUE
+        except OSError:
+            return CONTINUE  # the caller has just been killed
+        return await judge(call)
+
+    return judge_ours
+
+
+def _read(result: int, data: bytes) -> Verdict:
+    return Verdict(result, data=data) if result >= 0 else Verdict(error=-result)
+
+
+def _write(verdict: Verdict, address: int) -> Verdict:
+    """Return a verdict that writes its data to the caller's `address`."""
+    if verdict.error:
+        return verdict
+    return dataclasses.replace(verdict, written=(address, verdict.data))

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This kernel's System V shared memory segments that several nodes have.
+
+The interface is /dev/segments (image/kernel/patches/shm-in-files.patch). A file of the root backs
+each segment.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import dataclasses
+import errno
+import fcntl
+import os
+import struct
+from pathlib import Path
+from typing import Annotated
+
+from ssi.common.wire import Natural, Word
+from ssi.node.base.libc import LIBC
+
+DEVICE = Path("/dev/segments")
+MOST = 4096
+"""SHMMNI: the most segments that a kernel has."""
+
+_BACK, _MAKE, _HOLD = 0x40085301, 0x40285302, 0x40085303
+_SEGMENT = struct.Struct("=ii6IiiQQQqqq")
+_TO_MAKE = struct.Struct("=iii5IQ")
+_PAIR = struct.Struct("=ii")
+
+_RMID = 0
+Identifier = Annotated[int, range(2**31)]
+Int32 = Annotated[int, range(-(2**31), 2**31)]
+Time = Annotated[int, range(-(2**63), 2**63)]
+DESTROYED = 0o1000
+"""SHM_DEST in the mode: the segment is removed, and lasts until its last detach."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Segment:
+    """A segment on one node. `nattch` counts that node's attachments; sizes are in bytes."""
+
+    id: Identifier
+    key: Int32
+    mode: Word
+    uid: Word
+    gid: Word
+    cuid: Word
+    cgid: Word
+    held: Word
+    """Whether this node is the segment's home."""
+    cpid: Word
+    lpid: Word
+    size: Natural
+    nattch: Natural
+    inode: Natural
+    atime: Time
+    dtime: Time
+    ctime: Time
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the segment goes with its last attachment."""
+        return bool(self.mode & DESTROYED)
+
+    @property
+    def used_at(self) -> int:
+        """The time of the last attach or detach."""
+        return max(self.atime, self.dtime)
+
+
+class Device:
+    """The kernel's side."""
+
+    def __init__(self) -> None:
+        self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
+        """Readable when a segment has changed since the last `list`."""
+
+    def list(self) -> list[Segment]:
+        """Return all of this kernel's segments that are in files."""
+        data = os.read(self.fd, MOST * _SEGMENT.size)
+        return [Segment(*fields) for fields in _SEGMENT.iter_unpack(data)]
+
+    def find(self, identifier: int) -> Segment | None:
+        """Return the segment with this identifier."""
+        return next((one for one in self.list() if one.id == identifier), None)
+
+    def back(self, identifier: int, file: int) -> None:
+        """Move a local segment into a file and hold the segment; blocks, and raises OSError."""
+        fcntl.ioctl(self.fd, _BACK, _PAIR.pack(identifier, file))
+
+    def make(self, one: Segment, file: int) -> None:
+        """Create a foreign segment here, or update its permissions; raises OSError."""
+        packed = _TO_MAKE.pack(
+            one.id, file, one.key, one.mode, one.uid, one.gid, one.cuid, one.cgid, one.size
+        )
+        fcntl.ioctl(self.fd, _MAKE, packed)
+
+    def hold(self, identifier: int, *, held: bool) -> None:
+        """Set whether a segment stays while unused on this node; raises OSError."""
+        fcntl.ioctl(self.fd, _HOLD, _PAIR.pack(identifier, held))
+
+
+def remove(identifier: int) -> None:
+    """Remove a segment of this kernel: at once, or with its last attachment."""
+    if LIBC.shmctl(identifier, _RMID, None) < 0 and ctypes.get_errno() != errno.EINVAL:
+        raise OSError(ctypes.get_errno(), "shmctl")
+
+
+def remove_all() -> None:
+    """Release the files, which keep the root mounted. No segment is attached any more."""
+    if not DEVICE.exists():
+        return
+    device = Device()
+    for one in device.list():
+        device.hold(one.id, held=False)
+        remove(one.id)
+    os.close(device.fd)

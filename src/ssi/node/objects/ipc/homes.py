@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Where objects of System V IPC are, and this node's own range of identifiers."""
+
+from __future__ import annotations
+
+import zlib
+from pathlib import Path
+
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.objects import Home, Table
+from ssi.node.porter.homes import Homes
+
+RANGE = Path("/proc/sys/kernel/ipc_range")
+"""image/kernel/patches/ipc-range.patch"""
+
+RANGE_SHIFT, RANGES = 14, 1024
+BOOTS = 8
+"""A node gives identifiers from one range in each boot: `node * BOOTS` plus less than BOOTS."""
+
+
+def key_name(kind: int, key: int) -> str:
+    """Return a key's name in the replicated state."""
+    return f"{kind}-{key & 0xFFFFFFFF:08x}"
+
+
+def object_name(kind: int, identifier: int) -> str:
+    """Return an object's name in the replicated state."""
+    return f"{kind}-{identifier}"
+
+
+def range_of(identifier: int) -> int:
+    """Return the range of an identifier."""
+    return identifier >> RANGE_SHIFT & (RANGES - 1)
+
+
+def claim_range(cluster: Cluster) -> None:
+    """Have this kernel give identifiers that no living object of the cluster has."""
+    if not RANGE.exists():
+        return  # a stock kernel: the filter refuses these calls
+    own = int(RANGE.read_text())
+    ranges = Homes(cluster, Table.RANGE)
+    if not own:
+        used = {int(name) for name in ranges.all}
+        moved = Homes(cluster, Table.MOVED).all
+        used |= {range_of(int(name.partition("-")[2])) for name in moved}
+        first = zlib.crc32(cluster.boot.encode())
+        lives = [cluster.node * BOOTS + (first + n) % BOOTS for n in range(BOOTS)]
+        own = next((life for life in lives if life not in used), lives[0])
+        RANGE.write_text(f"{own}\n")
+    ranges.propose_claim(str(own))
+
+
+class IpcHomes(Homes):
+    """The homes of objects: by name for a moved object, by range for all others."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(cluster, Table.MOVED)
+        self.keys = Homes(cluster, Table.KEY)
+        self._ranges = Homes(cluster, Table.RANGE)
+
+    def home_of(self, kind: int, identifier: int) -> Home | None:
+        """Return where an object is or was, None if there is none."""
+        moved = self.all.get(object_name(kind, identifier))
+        return moved or self._ranges.all.get(str(range_of(identifier)))
+
+    async def remove(self, kind: int, identifier: int) -> None:
+        """Forget the home of a removed object."""
+        await self.release(object_name(kind, identifier))

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""ssid's calls on System V IPC objects, as frames for the porter (native/porter/ipc.c)."""
+
+from __future__ import annotations
+
+import enum
+
+from ssi.node.base.caller import Caller
+from ssi.node.porter.frames import Flag, Frame, Operation, Type
+from ssi.node.porter.frames import Kind as FrameKind
+
+CREAT, EXCL = 0o1000, 0o2000
+SET, STAT = 1, 2
+
+ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
+"""The IDs for ssid's own calls."""
+
+_WORD = 2**32 - 1
+
+
+class Kind(enum.IntEnum):
+    """The kind of a System V IPC object."""
+
+    SEMAPHORES = 0
+    QUEUE = 1
+    MEMORY = 2
+
+
+ANY = 3
+"""In place of a kind: all objects of a range of identifiers."""
+
+
+def end_of(kind: int, identifier: int) -> int:
+    """Return the porters' number for an object."""
+    return kind << 32 | identifier & _WORD
+
+
+def split_end(end: int) -> tuple[Kind, int]:
+    """Return an object's kind and identifier."""
+    return Kind(end >> 32), end & _WORD
+
+
+def _build_call(
+    operation: Operation, end: int, caller: Caller, data: bytes, **fields: int
+) -> Frame:
+    packed = caller.pack() + data
+    return Frame(
+        Type.CALL, FrameKind.IPC, operation, Flag.FORGOTTEN, end=end, data=packed, **fields
+    )  # fmt: skip
+
+
+def get(kind: Kind, key: int, size: int, flags: int, caller: Caller) -> Frame:
+    """Return the call that finds the object of a key."""
+    return _build_call(Operation.GET, end_of(kind, key), caller, b"", value=flags, result=size)
+
+
+def control(
+    kind: Kind, identifier: int, command: int, caller: Caller = ROOT, data: bytes = b""
+) -> Frame:
+    """Return the call for semctl(), msgctl() or shmctl()."""
+    return _build_call(Operation.CONTROL, end_of(kind, identifier), caller, data, value=command)
+
+
+def fetch_snapshot(kind: Kind, identifier: int) -> Frame:
+    """Return the call that fetches an object's snapshot."""
+    return _build_call(Operation.LOOK, end_of(kind, identifier), ROOT, b"")

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Local processes that use SEM_UNDO on other nodes: ssid reports each exit to the nodes.
+
+The porter makes a file for each process, so the next ssid finds the processes to watch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.base.caller import Pid
+from ssi.node.base.exits import wait_status
+from ssi.node.base.processes import start_of
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.porter.frames import Frame, Kind, Operation, Type
+from ssi.node.porter.porter import Porter
+
+DIRECTORY = Path("/run/ssi/undo")
+
+
+class HasEnded(Request[bool], kind="ipc-ends"):
+    """Asks whether a node's process has nothing to undo any more."""
+
+    pid: Pid
+
+
+class Undoers:
+    """This node's processes that use SEM_UNDO on other nodes."""
+
+    def __init__(self, porter: Porter, rpc: Rpc, ics: Ics, directory: Path = DIRECTORY) -> None:
+        self._porter = porter
+        self._rpc = rpc
+        self._directory = directory
+        self._living: set[int] = set()
+        self._tasks = Tasks()
+        directory.mkdir(mode=0o700, exist_ok=True)
+        porter.on_undo = self._watch
+        ics.serve(HasEnded.answered_by(self._answer_ends))
+
+    def take_over(self) -> None:
+        """Watch the processes that the previous ssid watched."""
+        for path in self._directory.iterdir():
+            if int(path.name) not in self._living:
+                self._watch(int(path.name))
+
+    def _watch(self, pid: int) -> None:
+        path = self._directory / str(pid)
+        lives = _is_same(pid, path)
+        if lives:
+            path.write_text(json.dumps(start_of(pid)))
+            self._living.add(pid)
+        self._tasks.spawn(self._await_end(pid, path, lives=lives))
+
+    async def _await_end(self, pid: int, path: Path, *, lives: bool) -> None:
+        if lives:
+            await wait_status(pid)
+        self._living.discard(pid)
+        ended = Frame(Type.CALL, Kind.IPC, Operation.ENDED, value=pid)
+        # Notify this node too, which may have the objects of a dead node.
+        nodes = self._rpc.alive | {self._rpc.node}
+        await asyncio.gather(*(self._porter.ask(self._porter.owner(n), ended) for n in nodes))
+        path.unlink(missing_ok=True)
+
+    # -- recreated objects -----------------------------------------------------------------------
+
+    async def _answer_ends(self, request: HasEnded, _: Call) -> bool:
+        return request.pid not in self._living
+
+    async def settle(self, undoers: list[tuple[int, int]]) -> None:
+        """Apply the SEM_UNDO adjustments of foreign processes that have ended meanwhile."""
+        nodes = {self._porter.owner(node): node for node in self._rpc.alive}
+        for owner, pid in undoers:
+            if owner in nodes and await self._has_ended(nodes[owner], pid):
+                frame = Frame(Type.CALL, Kind.IPC, Operation.ENDED, value=pid)
+                await self._porter.do_for(owner, frame)
+
+    async def _has_ended(self, node: int, pid: int) -> bool:
+        with contextlib.suppress(SsiError):
+            return await self._rpc.ask(node, HasEnded(pid))
+        return True
+
+
+def _is_same(pid: int, path: Path) -> bool:
+    """Return whether a process is alive, with the start time that ssid recorded, if any."""
+    try:
+        text = path.read_text()
+        return start_of(pid) == json.loads(text) if text else bool(start_of(pid))
+    except (OSError, ValueError):
+        return False

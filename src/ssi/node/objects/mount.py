@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The userland's /proc, /devfs and /dev/mqueue, each backed by the kernel's own file system."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import dataclasses
+import logging
+import os
+import threading
+
+from ssi.common.errors import SsiError
+from ssi.node.base import features
+from ssi.node.base.fusechannel import Channel
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.userland.launcher import Launcher
+from ssi.node.userland.root import USERLAND
+
+logger = logging.getLogger(__name__)
+
+DEVICE = "/dev/fuse"
+CONTROL = ".ssi"
+"""The directory of /proc that has goto and cantmove of every process."""
+
+CLONE_FS = 0x200
+CLONE_NEWNS = 0x20000
+MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_BIND = 1, 2, 4, 8, 4096
+MNT_DETACH = 2
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Mount:
+    """A mount. `key` names it in the launcher, and the backing directory (make-userland)."""
+
+    path: str
+    key: str
+    flags: int
+    mode: int = 0o40555
+
+    @property
+    def behind(self) -> str:
+        """The path of this node's own file system."""
+        return f"/run/ssi/{self.key}"
+
+
+PROC = Mount("/proc", "proc", MS_NOSUID | MS_NODEV | MS_NOEXEC)
+# Nothing is made or changed there: a device's own node does that.
+DEVICES = Mount("/devfs", "devfs", MS_RDONLY | MS_NOSUID | MS_NOEXEC)
+QUEUES = Mount("/dev/mqueue", "mqueue", MS_NOSUID | MS_NODEV | MS_NOEXEC, 0o41777)
+
+
+async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
+    """Return the channel of `mount`, reusing an earlier ssid's; None if the mount fails."""
+    if not features.MOUNTS and mount is not PROC:
+        return None
+    await launcher.wait_connected()
+    sign = f"{mount.key}-mounted"
+    kept, mounted = (launcher.kept.pop(key, None) for key in (mount.key, sign))
+    if kept is not None and mounted is not None:
+        os.close(mounted)
+        return Channel(kept, mount.path, restarted=True)
+    if kept is not None:
+        os.close(kept)  # the previous ssid was killed before the mount was complete
+    fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
+    launcher.keep(mount.key, fd)
+    try:
+        await _mount_by_thread(mount, fd)
+    except SsiError as error:
+        logger.error("%s stays this node's own: %s", mount.path, error)
+        return None
+    # Before the answer to INIT a later ssid could not take over: the kernel repeats no request.
+    return Channel(fd, mount.path, on_init=lambda: launcher.keep(sign, fd))
+
+
+async def _mount_by_thread(mount: Mount, fd: int) -> None:
+    """Mount the file system in a new thread, which enters the userland and ends there."""
+    loop = asyncio.get_running_loop()
+    done: asyncio.Future[None] = loop.create_future()
+
+    def run() -> None:
+        try:
+            _mount(mount, fd)
+        except (SsiError, OSError) as error:
+            loop.call_soon_threadsafe(done.set_exception, SsiError(str(error)))
+        else:
+            loop.call_soon_threadsafe(done.set_result, None)
+
+    threading.Thread(target=run, name="mount", daemon=True).start()
+    await done
+
+
+def _mount(mount: Mount, fd: int) -> None:
+    libc = ctypes.CDLL(None, use_errno=True)
+    path, behind = mount.path.encode(), mount.behind.encode()
+    # Namespace, root and working directory are the whole process's unless they are unshared.
+    _check(libc.unshare(CLONE_FS), "unshare")
+    with closing_fd(os.open(USERLAND, os.O_RDONLY | os.O_CLOEXEC)) as userland:
+        _check(libc.setns(userland, CLONE_NEWNS), "entering the userland")
+    # Remove the mounts that an earlier ssid did not give to the launcher before being killed.
+    while libc.umount2(path, MNT_DETACH) == 0:
+        pass
+    options = (
+        f"fd={fd},rootmode={mount.mode:o},user_id=0,group_id=0,allow_other,default_permissions"
+    )
+    if features.MOUNTS:
+        options += f",elsewhere={mount.behind}"
+    try:
+        failed = libc.mount(mount.key.encode(), path, b"fuse", mount.flags, options.encode())
+        _check(failed, f"mounting {mount.path}")
+    except SsiError:
+        libc.mount(behind, path, None, MS_BIND, None)
+        raise
+
+
+def _check(result: int, what: str) -> None:
+    if result:
+        raise SsiError(f"{what}: {os.strerror(ctypes.get_errno())}")

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Running programs: no node may write to their files.
+
+A kernel knows which programs it runs itself, and answers ETXTBSY. When a process here opens an
+executable file for writing, the kernel asks this daemon about the other nodes
+(image/kernel/patches/exec-elsewhere.patch).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+
+from ssi.node.base.processes import list_pids
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.process.device import Device
+from ssi.node.userland.rootfiles import open_name
+
+_MAGIC = b"\x7fELF"
+
+
+class IsRunning(Request[bool], kind="program-runs"):
+    """Asks whether a process of a node runs a file of the root."""
+
+    name: str
+
+
+class Programs:
+    """The running programs of all nodes."""
+
+    def __init__(self, rpc: Rpc, ics: Ics, device: Device) -> None:
+        self._rpc = rpc
+        device.serve_programs(self._is_run_elsewhere)
+        ics.serve(IsRunning.answered_by(self._answer))
+
+    async def _is_run_elsewhere(self, name: str) -> bool:
+        others = self._rpc.others
+        if not others or not await asyncio.to_thread(_is_program, name):
+            return False
+        return any((await self._rpc.ask_all(others, IsRunning(name))).values())
+
+    async def _answer(self, request: IsRunning, _: Call) -> bool:
+        return await asyncio.to_thread(_runs, request.name)
+
+
+def _is_program(name: str) -> bool:
+    """Return whether the kernel protects a file from writes while it runs: not so for a script."""
+    with contextlib.suppress(OSError), open_name(name) as file:
+        return os.pread(file, len(_MAGIC), 0) == _MAGIC
+    return False
+
+
+def _runs(name: str) -> bool:
+    """Return whether a process of this node runs a file of the root."""
+    try:
+        with open_name(name) as file:
+            wanted = os.fstat(file)
+    except OSError as error:
+        if error.errno == errno.ESTALE:
+            return False
+        raise
+    for pid in list_pids():
+        with contextlib.suppress(OSError):  # the process has ended, or is a kernel thread
+            if os.path.samestat(os.stat(f"/proc/{pid}/exe"), wanted):  # noqa: PTH116 - quickly
+                return True
+    return False

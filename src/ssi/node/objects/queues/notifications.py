@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Notifications of a message in a foreign queue (mq_notify): the process and the method."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import dataclasses
+import socket
+import struct
+
+from ssi.node.base.caller import read_caller
+from ssi.node.process.device import duplicated_socket
+from ssi.node.process.signals import deliver
+
+SIGNAL, THREAD = 0, 2
+"""SIGEV_SIGNAL and so on: 1 is none."""
+
+FROM_QUEUE = -3
+"""SI_MESGQ"""
+
+COME, REMOVED = b"\1", b"\2"
+"""The last byte of the cookie for which the C library's thread waits."""
+
+_EVENT = struct.Struct("=IIQ32s")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Note:
+    """A registration for a notification."""
+
+    number: int
+    """The number of the call that waits for the notification."""
+    pid: int
+    how: int
+    signal: int
+    value: int
+    cookie: str
+    port: int
+    """The port of the netlink socket on which the C library's thread waits."""
+
+    def notify(self, *, comes: bool) -> None:
+        """Notify the process of a message, or tell its thread that the registration has ended."""
+        with contextlib.suppress(OSError):
+            if self.how == SIGNAL and comes and self.signal:
+                value = ctypes.c_int64(self.value).value
+                deliver(self.pid, self.signal, 0, 0, value, code=FROM_QUEUE)
+            elif self.how == THREAD:
+                cookie = bytes.fromhex(self.cookie)[:-1] + (COME if comes else REMOVED)
+                with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, 0) as line:
+                    line.sendto(cookie, socket.MSG_DONTWAIT, (self.port, 0))
+
+
+def read_note(event: bytes, thread: int, number: int) -> Note:
+    """Return the caller's registration (struct cuse_mq_event); raises OSError."""
+    how, signal, value, cookie = _EVENT.unpack(event)
+    pid = read_caller(thread).pid
+    port = _find_port(pid, signal) if how == THREAD else 0
+    return Note(number, pid, how, signal, value, cookie.hex(), port)
+
+
+def _find_port(pid: int, fd: int) -> int:
+    with duplicated_socket(pid, fd) as line:
+        # The C library binds no port: the local kernel uses the descriptor.
+        if not line.getsockname()[0]:
+            line.bind((0, 0))
+        port: int = line.getsockname()[0]
+        return port

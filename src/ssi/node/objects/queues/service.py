@@ -1,0 +1,59 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's POSIX message queue service."""
+
+from __future__ import annotations
+
+import asyncio
+
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.state import State
+from ssi.node.objects.mount import QUEUES, open_channel
+from ssi.node.objects.queues.ends import Ends
+from ssi.node.objects.queues.homes import Homes
+from ssi.node.objects.queues.own import Own
+from ssi.node.objects.queues.tree import Tree
+from ssi.node.porter.frames import Kind
+from ssi.node.porter.heirs import Heirs
+from ssi.node.porter.porter import Porter
+from ssi.node.porter.snapshots import Snapshots
+from ssi.node.porter.takeover import Taking
+from ssi.node.process.device import Device
+from ssi.node.userland.launcher import Launcher
+
+
+class Queues:
+    """Connects the parts of the queue service."""
+
+    def __init__(
+        self, cluster: Cluster, ics: Ics, launcher: Launcher, porter: Porter, rpc: Rpc,
+        device: Device, taking: Taking,
+    ) -> None:  # fmt: skip
+        self._launcher = launcher
+        self._porter = porter
+        self._homes = Homes(cluster)
+        snapshots = Snapshots(Kind.QUEUE)
+        heirs = Heirs(Kind.QUEUE, snapshots, porter, cluster, rpc, ics)
+        self._own = Own(self._homes, porter, snapshots, heirs, ics)
+        taking.makers.append(self._own.take)
+        self._ends = Ends(self._homes, self._own, porter, rpc)
+        self._tree = Tree(self._homes, self._ends, rpc)
+        device.serve_queues(self._ends)
+
+    async def run(self) -> None:
+        """Take part, once the root is mounted, until cancelled."""
+        await self._homes.mount()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._show())
+            await self._porter.follow_objects(self._on_change)
+            self._ends.take_over()
+            await self._homes.claim_all()
+
+    def _on_change(self, _before: State, _now: State) -> None:
+        self._own.on_change()
+        self._ends.on_change()
+
+    async def _show(self) -> None:
+        if channel := await open_channel(self._launcher, QUEUES):
+            await channel.run(self._tree.answer)

@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Futexes in files of the root, on a stock kernel: ssid wakes each sleeper once a second.
+
+A stock kernel reports no wake to other nodes. The futex's word is right on all nodes, and a sleeper
+must expect a wake without a reason: the sleeper rereads the word, and continues or sleeps again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import mmap
+import os
+from collections.abc import Iterator
+
+from ssi.node.base.complaints import Complaints
+from ssi.node.base.libc import syscall
+from ssi.node.base.pids import RANGE
+from ssi.node.base.processes import list_pids
+from ssi.node.base.smallfiles import closing_fd, read_record, read_text
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.userland.root import SYSROOT
+
+logger = logging.getLogger(__name__)
+
+POLL_S = 1.0
+
+_MMAP, _MUNMAP, _FUTEX, _RESTART_SYSCALL = 9, 11, 202, 219
+_WAKE, _PRIVATE, _ALL = 1, 128, 2**31 - 1
+
+
+def _list_awaited(pid: int) -> Iterator[int]:
+    """Yield the addresses of the shared futexes on which the process's threads sleep."""
+    for thread in os.listdir(f"/proc/{pid}/task"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            number, *arguments = read_record(f"/proc/{pid}/task/{thread}/syscall").split()
+            # A wait with a timeout continues under another number after a stop.
+            is_futex = number in {str(_FUTEX), str(_RESTART_SYSCALL)}
+            if is_futex and not int(arguments[1], 16) & _PRIVATE:
+                yield int(arguments[0], 16)
+
+
+def _wake_at(path: str, offset: int) -> None:
+    # A writable mapping would take the page from all other nodes.
+    within = offset % mmap.PAGESIZE
+    with closing_fd(os.open(path, os.O_RDONLY | os.O_CLOEXEC)) as fd:
+        page = syscall(_MMAP, 0, 1, mmap.PROT_READ, mmap.MAP_SHARED, fd, offset - within)
+    try:
+        syscall(_FUTEX, page + within, _WAKE, _ALL)
+    finally:
+        syscall(_MUNMAP, page, 1)
+
+
+def wake_process(pid: int, device: int) -> None:
+    """Wake the threads that sleep on a futex in a file of `device`; raises OSError."""
+    addresses = set(_list_awaited(pid))
+    wanted = f"{os.major(device):02x}:{os.minor(device):02x}"
+    for line in read_text(f"/proc/{pid}/maps").split("\n")[:-1] if addresses else ():
+        span, rights, offset, disk, _ = line.split(maxsplit=4)
+        if disk == wanted and rights.endswith("s"):
+            start, end = (int(one, 16) for one in span.split("-"))
+            for address in filter(range(start, end).__contains__, addresses):
+                path = f"/proc/{pid}/map_files/{start:x}-{end:x}"
+                _wake_at(path, int(offset, 16) + address - start)
+
+
+def _wake_all(device: int, complaints: Complaints) -> None:
+    for pid in list_pids():
+        if pid >= RANGE:
+            try:
+                wake_process(pid, device)
+            except (FileNotFoundError, ProcessLookupError):
+                continue  # the process or its mapping has gone
+            except OSError as error:
+                complaints.add(f"process {pid}", f"ssid cannot wake its futexes: {error}")
+
+
+async def run() -> None:
+    """Wake the userland's sleepers, until cancelled."""
+    device = (await by_own_thread(SYSROOT.stat)).st_dev
+    complaints = Complaints(logger)
+    while True:
+        await asyncio.sleep(POLL_S)
+        await by_own_thread(lambda: _wake_all(device, complaints))

@@ -1,0 +1,118 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Connections whose ends are on two nodes: the porter has them (native/porter/unix.c)."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import enum
+import os
+import socket
+import struct
+from collections.abc import Callable, Sequence
+
+from ssi.node.base.peer import Peer
+from ssi.node.base.socketnames import NAMELESS, SocketName
+from ssi.node.base.tasks import Tasks
+from ssi.node.porter.frames import Frame, Kind, Operation, Type
+from ssi.node.porter.porter import Porter
+
+MOST_GROUPS = 1024
+"""The limit for the groups of a client or server; further groups are ignored."""
+
+_SPEC = struct.Struct("=QIIiIII")
+_CLIENT = struct.Struct("=iI")
+_PEER = struct.Struct("=iII")
+_NUMBER = struct.Struct("=I")
+
+
+class Role(enum.IntEnum):
+    """The operation that made a connection: this node's porter acts as client or as server."""
+
+    CONNECT = 1
+    LISTEN = 2
+
+
+_NONBLOCK = 1
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class LinkSpec:
+    """A connection to make: the IDs to use, and the other node in one of its boots."""
+
+    role: Role
+    id: int
+    owner: int
+    kind: int
+    peer: Peer
+    number: int = 0
+    nonblock: bool = False
+    name: SocketName = NAMELESS
+    """The name of the client's socket."""
+
+    def pack(self, data: bytes) -> bytes:
+        """Return the porter's struct unix_connect, followed by `data` and the groups."""
+        groups = b"".join(_NUMBER.pack(group) for group in self.peer.groups[:MOST_GROUPS])
+        head = _SPEC.pack(
+            self.number, self.kind, _NONBLOCK if self.nonblock else 0,
+            self.peer.pid, self.peer.uid, self.peer.gid, len(groups) // _NUMBER.size,
+        )  # fmt: skip
+        return head + data + groups
+
+
+_NOBODY = Peer(0, 0, 0, ())
+
+
+class Links:
+    """Makes and ends this node's connections."""
+
+    def __init__(self, porter: Porter) -> None:
+        self._porter = porter
+        self._tasks = Tasks()
+        self.on_gone: Callable[[int], None] = lambda _id: None
+        """Called with the id of a client's connection that has ended."""
+        porter.on_close[Kind.SOCKET] = lambda end: self.on_gone(end.number)
+
+    async def connect(self, spec: LinkSpec, file: bytes) -> Peer:
+        """Connect to the socket bound to a file; return the server's IDs. Raises OSError."""
+        data = await self._make(Operation.CONNECT, spec, file + spec.name.pack())
+        if len(data) < _PEER.size:
+            return _NOBODY
+        pid, uid, gid = _PEER.unpack_from(data)
+        groups = tuple(group for (group,) in _NUMBER.iter_unpack(data[_PEER.size :]))
+        return Peer(pid, uid, gid, groups)
+
+    async def listen(self, spec: LinkSpec, client: Peer, line: socket.socket) -> None:
+        """Listen for a local client; `line` connects to the other porter. Raises OSError."""
+        data = _CLIENT.pack(client.pid, client.uid)
+        await self._make(Operation.LISTEN, spec, data, [os.dup(line.fileno())])
+
+    async def _make(
+        self, operation: Operation, spec: LinkSpec, data: bytes, fds: Sequence[int] = ()
+    ) -> bytes:
+        try:
+            call = _call(operation, spec.role, spec.id, spec.pack(data))
+            made = await self._porter.do_for(spec.owner, call, fds)
+        except asyncio.CancelledError:
+            self.drop(spec)
+            raise
+        if made.result < 0:
+            raise OSError(-made.result, os.strerror(-made.result))
+        return made.data
+
+    def carry(self, spec: LinkSpec, line: socket.socket) -> None:
+        """Give a connected socket its line to the other porter."""
+        call = _call(Operation.CARRY, spec.role, spec.id)
+        self._tasks.spawn(self._porter.do_own(call, [os.dup(line.fileno())]))
+
+    def finish(self, known: int) -> None:
+        """Close the proxy socket of a datagram receiver, once the sent datagrams have gone."""
+        self._tasks.spawn(self._porter.do_own(_call(Operation.FINISH, Role.LISTEN, known)))
+
+    def drop(self, spec: LinkSpec) -> None:
+        """Close a connection for which no caller waits any more."""
+        self._tasks.spawn(self._porter.do_own(_call(Operation.CLOSE, spec.role, spec.id)))
+
+
+def _call(operation: Operation, role: Role, number: int, data: bytes = b"") -> Frame:
+    return Frame(Type.CALL, Kind.SOCKET, operation, value=role, end=number, data=data)

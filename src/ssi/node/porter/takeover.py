@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Takeover from a dead node: the lowest member is the heir, and recreates all its objects."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.objects import Home, Table, Take
+from ssi.node.cluster.state.state import State
+from ssi.node.porter.homes import Homes
+from ssi.node.porter.porter import Porter
+
+Make = Callable[[list[Home]], Awaitable[Mapping[Table, Iterable[str]]]]
+"""Recreates the objects of dead nodes, and returns the names of the objects now here."""
+
+
+class Taking:
+    """This node's role as an heir."""
+
+    def __init__(self, cluster: Cluster, porter: Porter) -> None:
+        self._cluster = cluster
+        self._porter = porter
+        self._takers = Homes(cluster, Table.TAKER)
+        self._is_taking = False
+        self._tasks = Tasks()
+        self.makers: list[Make] = []
+        """One maker for each kind of object."""
+
+    async def run(self) -> None:
+        """Take part from now on."""
+        await self._porter.follow_objects(self._on_change)
+
+    def _list_dead(self) -> list[Home]:
+        state = self._cluster.known
+        return state.objects.list_dead(state.view) if state else []
+
+    def _list_taken(self) -> list[Home]:
+        """Return the dead homes whose heir is this node."""
+        return [home for home in self._list_dead() if self._takers.is_here(home.boot)]
+
+    def _on_change(self, _before: State, _now: State) -> None:
+        """Take over from the dead homes without an heir, if this node is the lowest member.
+
+        The heir records its claim first: a lower node may come up meanwhile.
+        """
+        if self._takers.is_lowest():
+            for home in self._list_dead():
+                if self._takers.find(home.boot) is None:
+                    self._takers.propose_claim(home.boot)
+        if not self._is_taking and self._list_taken():
+            self._is_taking = True
+            self._tasks.spawn(self._take_all())
+
+    async def _take_all(self) -> None:
+        try:
+            while dead := self._list_taken():
+                await self._take(dead)
+        finally:
+            self._is_taking = False
+
+    async def _take(self, dead: list[Home]) -> None:
+        made: dict[Table, list[str]] = {table: [] for table in Table}
+        for found in await asyncio.gather(*(make(dead) for make in self.makers)):
+            for table, names in found.items():
+                made[table] += names
+        self._cluster.propose(Take(self._takers.own, dead, made))
+        await self._cluster.changes.wait_for(lambda: not set(dead) & set(self._list_dead()))

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A part of the process table in ssid: its files, its requests, and the waits for its changes."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Concatenate
+
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.node.base.smallfiles import forget_file, read_line, write_line
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.state import State
+from ssi.node.process.lifecycle.effects import Do, Effect, Send
+from ssi.node.process.lifecycle.table import P, R, Table
+
+DIRECTORY = Path("/run/ssi")
+
+
+class Driver(Table[R]):
+    """Loads the previous ssid's records before any request is served, and saves each change."""
+
+    def __init__(self, kind: type[R], name: str, rpc: Rpc) -> None:
+        super().__init__(self._save_or_act)
+        self._rpc = rpc
+        self._directory = DIRECTORY / name
+        self._files: dict[R, str] = {}
+        self._tasks = Tasks()
+        self.changes = Changes()
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        for path in self._directory.iterdir():
+            try:
+                record = wire.load(kind, json.loads(read_line(path)))
+            except (ValueError, SsiError):
+                path.unlink()
+                continue
+            self._files[record] = str(path)
+            self.load(record)
+
+    def follow(self, cluster: Cluster) -> None:
+        """Take the present view, and all later views."""
+
+        def see(_: State, now: State) -> None:
+            self.see({node: now.view.boot_of(node) for node in now.view.alive})
+
+        cluster.on_change.append(see)
+        if cluster.known:
+            see(cluster.known, cluster.known)
+
+    def apply(
+        self, record: R, event: Callable[Concatenate[R, P], R], *args: P.args, **kwargs: P.kwargs
+    ) -> None:
+        super().apply(record, event, *args, **kwargs)
+        self.changes.notify()
+
+    def _save_or_act(self, record: R, effect: Effect) -> None:
+        if effect is Do.SAVE:
+            path = self._files.setdefault(record, f"{self._directory}/{record.id}")
+            write_line(path, wire.encode(record.dump()))
+            return
+        if effect is Do.REMOVE and record in self._files:
+            forget_file(self._files.pop(record))
+        self._act(record, effect)
+
+    def _act(self, record: R, effect: Effect) -> None:
+        """Carry out an effect, or begin to."""
+        raise NotImplementedError
+
+    def _then(self, work: Awaitable[object], record: R, event: Callable[[R], R]) -> None:
+        """Apply `event` when `work` is done."""
+
+        async def finish() -> None:
+            await work
+            self.apply(record, event)
+
+        self._tasks.spawn(finish())
+
+    async def _send(self, record: R, send: Send, event: Callable[[R, Send, object], R]) -> None:
+        answer = None
+        with contextlib.suppress(SsiError):
+            answer = await self._rpc.ask(send.node, send.request) if send.node else None
+        self.apply(record, event, send, answer)
+
+    async def wait_for(self, true: Callable[[], bool], *, timeout_s: float | None = None) -> bool:
+        """Wait until a change makes `true()` hold; return False if the time is up first."""
+        return true() or await self.changes.wait_within(timeout_s, true)

@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Held ghosts: new ghosts for bodies that have outlived their home, or that `restart` has made."""
+
+from __future__ import annotations
+
+import logging
+
+from ssi.common.errors import SsiError
+from ssi.node.base.processes import start_of
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
+from ssi.node.process import messages
+from ssi.node.process.family import Family
+from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.waking import PROGRAM
+from ssi.node.userland.launcher import Launcher, Program
+
+logger = logging.getLogger(__name__)
+
+PREFIX = "ghost."
+"""The prefix of a held ghost's key in the launcher."""
+
+
+class Held:
+    """Starts held ghosts, and reports their ends."""
+
+    def __init__(self, family: Family, launcher: Launcher, ics: Ics) -> None:
+        self._family = family
+        self._ghosts = family.locator.ghosts
+        self._launcher = launcher
+        self._tasks = Tasks()
+        ics.serve(messages.HoldGhost.answered_by(self._answer))
+
+    async def hold_all(self, node: int) -> None:
+        """Recreate the ghosts of bodies on `node` that this node started before its reboot."""
+        try:
+            bodies = await self._family.rpc.ask(node, messages.ListBodies())
+        except SsiError as error:
+            logger.warning("node%d does not list this node's bodies: %s", node, error)
+            return
+        for one in bodies:
+            await self._hold(one, node)
+
+    async def _answer(self, request: messages.HoldGhost, call: Call) -> bool:
+        return await self._hold(request, call.node)
+
+    async def _hold(self, request: messages.HoldGhost, node: int) -> bool:
+        ghosts, pid, key = self._ghosts, request.pid, PREFIX + request.id
+        if not ghosts.get(request.id) and not ghosts.find(pid):
+            ghost = ghosts.add(life.Ghost(request.id, pid, node, 0, held=True))
+            program = Program([PROGRAM, str(node), "its-command"], {}, pid=pid, uid=request.uid)
+            try:
+                await self._launcher.start(key, program, [])
+                ghosts.apply(ghost, life.on_born, start_of(pid))
+            except OSError as error:
+                logger.error("no ghost for process %d of node%d: %s", pid, node, error)
+                ghosts.apply(ghost, life.on_forget)
+            else:
+                self._tasks.spawn(self._watch(key, pid))
+        return ghosts.get(request.id) is not None
+
+    def take_over(self) -> None:
+        """Watch the held ghosts of an earlier ssid; the launcher must be connected."""
+        for key in self._launcher.keys:
+            if key.startswith(PREFIX) and (job := self._launcher.job_of(key)):
+                self._tasks.spawn(self._watch(key, job[0]))
+
+    async def _watch(self, key: str, pid: int) -> None:
+        """Report the end of a held ghost, or of the body that has come home in its place."""
+        await self._family.report_held_end(pid, await self._launcher.wait(key))
+        self._launcher.forget(key)

@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Holding processes, so that their parent does not hear that they stop or end.
+
+A task that CRIU is restoring fails on a SIGCHLD (criu/pie/restorer.c: sigchld_handler). ssid holds
+a process by tracing, and a single thread must do all the tracing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import errno
+import os
+import signal
+from collections.abc import AsyncIterator, Collection
+from concurrent.futures import ThreadPoolExecutor
+
+_CONTINUE, _DETACH, _SEIZE, _INTERRUPT = 7, 17, 0x4206, 0x4207
+_WALL = 0x40000000
+_STOPS = {signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU}
+
+TIMEOUT_S = 5.0
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+@contextlib.asynccontextmanager
+async def holding(pids: Collection[int]) -> AsyncIterator[None]:
+    """Hold these processes within the context; skip processes that have ended or are traced.
+
+    Raises TimeoutError if a process is in an uninterruptible wait.
+    """
+    if not pids:
+        yield
+        return
+    thread = ThreadPoolExecutor(1, "holding")
+    stopped: dict[int, int] = {}
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            await asyncio.get_running_loop().run_in_executor(thread, _hold, pids, stopped)
+        yield
+    finally:
+        thread.submit(_let_go, stopped)
+        thread.shutdown(wait=False)
+
+
+def _hold(pids: Collection[int], stopped: dict[int, int]) -> None:
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            _trace(_SEIZE, pid)
+            _trace(_INTERRUPT, pid)
+            stopped[pid] = _wait_stop(pid)
+
+
+def _let_go(stopped: dict[int, int]) -> None:
+    for pid, number in stopped.items():
+        # The parent of a process that was killed meanwhile is told now: detaching is enough.
+        with contextlib.suppress(OSError):
+            _trace(_DETACH, pid, number)
+
+
+def _wait_stop(pid: int) -> int:
+    """Wait until a process is held; return the signal that was about to arrive, 0 for none."""
+    _, status = os.waitpid(pid, _WALL)
+    by_us = status >> 16
+    return os.WSTOPSIG(status) if os.WIFSTOPPED(status) and not by_us else 0
+
+
+def _trace(request: int, pid: int, data: int = 0) -> None:
+    words = (ctypes.c_long(request), ctypes.c_long(pid), ctypes.c_void_p(0), ctypes.c_void_p(data))
+    if _libc.ptrace(*words) == -1:
+        number = ctypes.get_errno()
+        if number != errno.ESRCH:
+            raise OSError(number, os.strerror(number), f"process {pid}")
+        raise ProcessLookupError(number, os.strerror(number), f"process {pid}")
+
+
+def find_stop(pid: int) -> int:
+    """Return the signal by which a stopped process was stopped, which /proc does not say; or 0.
+
+    The process is traced for a moment, and stays stopped. Not for an event loop's thread: this
+    function waits, and only the tracing thread may wait.
+    """
+    with contextlib.suppress(OSError):
+        _trace(_SEIZE, pid)
+        found, status = os.waitpid(pid, _WALL | os.WNOHANG)
+        if not found:
+            # The process has just continued, and only a stopped process can be detached.
+            _trace(_INTERRUPT, pid)
+            _, status = os.waitpid(pid, _WALL)
+        if os.WIFSTOPPED(status):
+            _trace(_DETACH, pid)
+            return os.WSTOPSIG(status) if os.WSTOPSIG(status) in _STOPS else 0
+    return 0

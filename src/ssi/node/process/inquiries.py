@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Requests that name a process, which any node that has its ghost passes on (foreign.py)."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable, Sequence
+from typing import Annotated, Literal
+
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Errno, Natural, Record
+from ssi.node.base.caller import Caller, Pid, PidOrZero
+from ssi.node.cluster.ics.ics import Request
+from ssi.node.process.signals import Sending
+
+
+class Reply(Record):
+    """An errno, or the results that the request names."""
+
+    error: Errno = 0
+    result: int = 0
+    text: str = ""
+    """With an error, the reason for the user."""
+    data: bytes = b""
+    obstacles: Sequence[str] = ()
+    node: Natural = 0
+    """The node that has answered."""
+
+
+NOBODY = Reply(errno.ESRCH)
+
+
+def reply_to(action: Callable[[], int | None]) -> Reply:
+    """Return the result or the error of `action`."""
+    try:
+        return Reply(result=action() or 0)
+    except ProcessLookupError:
+        return NOBODY
+    except OSError as error:
+        return Reply(error.errno or errno.EIO)
+
+
+class Inquiry(Request[Reply]):
+    pid: Pid
+
+
+class Signal(Inquiry, kind="signal"):
+    sending: Sending
+    session: PidOrZero
+    """The sender's session."""
+    once: str
+    """Names the signal, which a repeated request does not send again."""
+    start_time: Natural = 0
+    """If set, only a process that began then by its home's clock is meant."""
+
+
+class SignalThread(Signal, kind="signal-thread"):
+    """`pid` is a thread, whose process only the thread's node knows."""
+
+
+class SignalGroup(Signal, kind="signal-group"):
+    """`pid` is a group. The receiver asks the other nodes with members, unless `visited`."""
+
+    visited: Sequence[NodeNumber] = ()
+
+
+class SignalAll(Request[Reply], kind="signal-all"):
+    sending: Sending
+
+
+class WasSent(Request[bool], kind="signal-sent"):
+    once: str
+
+
+About = Literal["pgid", "sid", "priority"]
+
+
+class GetProperty(Inquiry, kind="about"):
+    what: About
+
+
+class Renice(Inquiry, kind="renice"):
+    nice: Annotated[int, range(-20, 20)]
+    caller: Caller

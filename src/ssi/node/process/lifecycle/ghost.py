@@ -1,0 +1,524 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A ghost's life: a process of this node whose body runs on another (native/bin/onnode.c).
+
+The ghost stops, continues and ends as the body does. A stopped ghost reads no orders, and cannot
+connect to ssid; no event says that it has stopped. So ssid polls a ghost from which it wants
+something.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+from signal import SIGKILL
+from typing import Any, Self
+
+from ssi.node.base.pids import origin_of
+from ssi.node.cluster.ics.request import Request
+from ssi.node.process import messages
+from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
+from ssi.node.process.lifecycle.table import Boots, Entry
+from ssi.node.process.lifecycle.users import Users
+from ssi.node.process.orders import CONTINUED, Got, Order, is_final
+
+BACK_S = 30.0
+"""ssid gives up a process that has not become a ghost within this time."""
+POLL_S, IDLE_POLL_S, LONGEST_POLL_S = 0.01, 0.2, 2.0
+
+
+class Kind(enum.StrEnum):
+    """The purpose of a ghost."""
+
+    GHOST = "ghost"
+    """At the process's home, the ghost keeps the process's whole place."""
+    REMNANT = "remnant"
+    """On another node that the process has left, the remnant is the parent of its children."""
+    PLACEHOLDER = "placeholder"
+    """Below a parent that is here, the placeholder stands for an absent child."""
+
+
+class Phase(enum.StrEnum):
+    """The stage of a ghost's life."""
+
+    STARTING = "starting"
+    """ssid requests the ghost's command, which may run already."""
+    LIVES = "lives"
+    ZOMBIE = "zombie"
+    """A placeholder has ended, and its parent may move before reaping it."""
+    KILLED = "killed"
+    """ssid has killed the ghost, and hides it until its PID is free."""
+    DEAD = "dead"
+    """Other nodes have yet to hear of the ghost's end."""
+    GONE = "gone"
+
+
+class Sight(enum.Enum):
+    """What a poll has found under the ghost's PID."""
+
+    NOTHING = enum.auto()
+    STOPPED = enum.auto()
+    GHOST = enum.auto()
+    PROGRAM = enum.auto()
+    """The process has not become a ghost yet."""
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Ghost(Entry):
+    """ssid's record of one ghost."""
+
+    SAVED = (
+        "pid", "node", "start_time", "phase", "kind", "held", "adopted", "parent", "below",
+        "status", "left_by", "dropped", "users", "notify",
+    )  # fmt: skip
+
+    pid: int
+    node: int
+    """The body's node."""
+    start_time: int
+    """When the process began, in ticks; 0 until the process exists."""
+    phase: Phase = Phase.LIVES
+    kind: Kind = Kind.GHOST
+    held: bool = False
+    """This node has rebooted since the body started: the descriptors are gone."""
+    adopted: bool = False
+    """The ghost was left behind by a move, or is a placeholder."""
+    parent: int = 0
+    """A placeholder's parent."""
+    below: int = 0
+    """For a placeholder: the node where the parent's ghost or remnant reports on the child."""
+    status: int | None = None
+    """The wait status with which the ghost is to end."""
+    left_by: int = -1
+    """After the body's end: the user of the fork that keeps the descriptors still in use."""
+    dropped: frozenset[int] = frozenset()
+    """Removed placeholders and bodies that have moved on, whose end ssid must not report."""
+    users: Users = field(default_factory=Users)
+    notify: tuple[int, ...] = ()
+    """The nodes that have yet to hear of a dead ghost's end."""
+
+    connected: bool = False
+    expected: bool = False
+    """The process is to connect, or else counts as dead."""
+    arrives: bool = False
+    """The placeholder's parent is being restored, and must get no SIGCHLD."""
+    is_lost: bool = False
+    """`status` is for the death of the body's node."""
+    change: int | None = None
+    """The body's stop or continuation, until the ghost has followed."""
+    stops: int = 0
+    """The number of ssid's order to stop; 0 once the ghost runs again."""
+    told: bool = False
+    """The ghost has an order that leaves at most a fork of it."""
+    over: bool = False
+    """The ghost has an order that leaves nothing, or is dead."""
+    orders: tuple[Effect, ...] = ()
+    """The effects that wait for the ghost's connection."""
+    children: dict[int, int] = field(default_factory=dict)
+    """The wait statuses of children here of which the body is to hear."""
+    outbox: tuple[Request[Any], ...] = ()
+    """The requests for the body's node, in order."""
+    sent: Send | None = None
+    has_moved: bool = False
+    """The body has moved since `sent`."""
+    shared: int | None = None
+    """The PID that the porter knows for the descriptors."""
+    serial: int = 0
+    """The last number of a poll or of an order to stop."""
+    poll: Poll | None = None
+    polled_s: float = 0.0
+
+    @property
+    def is_gone(self) -> bool:
+        return self.phase is Phase.GONE
+
+    @property
+    def lives(self) -> bool:
+        return self.phase in {Phase.STARTING, Phase.LIVES}
+
+    @property
+    def found_by(self) -> int:
+        return self.pid if self.lives or self.phase is Phase.ZOMBIE else 0
+
+    @property
+    def starts(self) -> bool:
+        """Whether ssid is to request the ghost's command."""
+        return self.phase is Phase.STARTING and self.status is None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the ghost is connected to this ssid, or never will be."""
+        return self.connected or self.over
+
+    @property
+    def body_node(self) -> int:
+        """The body's node; 0 if the parent sees the process end."""
+        return self.node if self.status is None and not self.over else 0
+
+    def stands_below(self, parent: int) -> bool:
+        """Return whether this is a placeholder, and a child of `parent`."""
+        return self.kind is Kind.PLACEHOLDER and self.parent == parent and self.found_by != 0
+
+    def is_used_by(self, node: int) -> bool:
+        """Return whether processes on `node` may use the ghost's descriptors."""
+        return node == self.node or bool(self.users.list_open(node))
+
+    def advance(self, boots: Boots | None) -> Self:
+        ghost = _send(_poll(_end(_check_nodes(self, boots))) if self.lives else self)
+        shares = ghost.lives and not ghost.held and not ghost.over
+        shared = (ghost.pid if ghost.start_time else 0) if shares else None
+        if shared != ghost.shared:
+            ghost = replace(ghost, shared=shared).do(Share(shared))
+        if ghost.connected and ghost.orders:
+            ghost = replace(ghost, orders=()).do(*ghost.orders)
+        return ghost  # type: ignore[return-value]
+
+
+def _order(ghost: Ghost, *orders: Effect) -> Ghost:
+    return ghost if ghost.over else replace(ghost, orders=ghost.orders + orders)
+
+
+def _post(ghost: Ghost, *requests: Request[Any]) -> Ghost:
+    return replace(ghost, outbox=ghost.outbox + requests)
+
+
+def _poll_now(ghost: Ghost) -> Ghost:
+    return replace(ghost, poll=None, polled_s=0.0)
+
+
+def _check_nodes(ghost: Ghost, boots: Boots | None) -> Ghost:
+    for node, fd in ghost.users.others:
+        if boots is not None and node not in boots:
+            ghost = on_close(ghost, node, fd)
+    ghost, has_died = ghost.follow(ghost.below or ghost.node, boots)
+    return on_node_lost(ghost) if has_died and not ghost.arrives else ghost
+
+
+def _end(ghost: Ghost) -> Ghost:
+    """Order the ghost to end, once its body has ended, or once no process uses a keeper."""
+    if ghost.told:
+        return ghost
+    if ghost.status is None and ghost.kind is Kind.GHOST and ghost.users.gone:
+        ghost = replace(ghost, status=0)
+    if ghost.status is None or not ghost.connected:
+        return ghost
+    if ghost.is_lost and ghost.kind is Kind.GHOST:
+        ghost = _order(ghost, Do.EXPLAIN)
+    forks = ghost.left_by >= 0 and not ghost.users.gone
+    ghost = _order(ghost, Tell(Order.STATE, value=ghost.status or 0, size=int(forks)), Do.WAKE)
+    return replace(ghost, told=True, over=not forks, change=None)
+
+
+def _poll(ghost: Ghost) -> Ghost:
+    is_urgent = ghost.change is not None or (
+        ghost.status is not None and (not ghost.connected or ghost.stops)
+    )
+    if ghost.poll or not (is_urgent or ghost.expected):
+        return ghost
+    shortest_s = POLL_S if is_urgent else IDLE_POLL_S
+    delay_s = ghost.polled_s and min(max(ghost.polled_s / 4, shortest_s), LONGEST_POLL_S)
+    poll = Poll(ghost.serial + 1, delay_s)
+    return replace(ghost, serial=poll.number, poll=poll).do(poll)
+
+
+def _send(ghost: Ghost) -> Ghost:
+    if ghost.sent:
+        return ghost
+    if ghost.phase is Phase.DEAD and not ghost.notify:
+        return replace(ghost, phase=Phase.GONE)
+    if ghost.phase is Phase.DEAD:
+        notices: dict[Kind, Request[None]] = {
+            Kind.GHOST: messages.KillBody(ghost.id),
+            Kind.REMNANT: messages.ChildrenLost(ghost.pid),
+            Kind.PLACEHOLDER: messages.ChildReaped(ghost.parent, ghost.pid),
+        }
+        send = Send(ghost.notify[0], notices[ghost.kind])
+    elif ghost.lives and ghost.outbox:
+        send = Send(ghost.node, ghost.outbox[0])
+    else:
+        return ghost
+    return replace(ghost, sent=send, has_moved=False).do(send)
+
+
+def _bury(ghost: Ghost, phase: Phase, notify: Collection[int] = ()) -> Ghost:
+    return replace(ghost, phase=phase, over=True, notify=tuple(notify), sent=None, orders=())
+
+
+# -- the ghost's process -------------------------------------------------------------------------
+
+
+def on_restart(ghost: Ghost) -> Ghost:
+    """A new ssid has loaded the record."""
+    if ghost.lives:
+        return replace(ghost, expected=True)
+    # The porter may still have the descriptors.
+    ghost = replace(ghost, over=True, shared=0).do(Share(0))
+    if ghost.phase is Phase.KILLED:
+        return on_kill(ghost)
+    return ghost.do(Do.AWAIT_REAPED) if ghost.phase is Phase.ZOMBIE else ghost
+
+
+def on_born(ghost: Ghost, start_time: int) -> Ghost:
+    """The process that is to be a held ghost exists."""
+    return replace(ghost, start_time=start_time)
+
+
+def on_connect(ghost: Ghost, start_time: int) -> Ghost:
+    """The ghost has connected, and its command has been started."""
+    if not ghost.lives:
+        return ghost
+    return replace(
+        _poll_now(ghost), phase=Phase.LIVES, start_time=start_time, connected=True, expected=False,
+        orders=(Tell(Order.STARTED), *ghost.orders),
+    )  # fmt: skip
+
+
+def on_seen(ghost: Ghost, poll: Poll, sight: Sight) -> Ghost:
+    """A poll has looked at the process."""
+    if poll != ghost.poll or not ghost.lives:
+        return ghost
+    ghost = replace(ghost, poll=None, polled_s=ghost.polled_s + (poll.delay_s or POLL_S))
+    if ghost.expected and sight in {Sight.NOTHING, Sight.PROGRAM}:
+        # A ghost that has left a fork has ended before the fork connects.
+        may_come = sight is Sight.PROGRAM or ghost.left_by >= 0
+        if not may_come or ghost.polled_s > BACK_S:
+            return on_end(ghost)
+    is_stopped = sight is Sight.STOPPED
+    if ghost.status is not None:
+        return ghost.do(Do.WAKE) if is_stopped else ghost
+    return ghost if ghost.change is None else _follow_change(ghost, is_stopped=is_stopped)
+
+
+def _follow_change(ghost: Ghost, *, is_stopped: bool) -> Ghost:
+    """Stop or continue the ghost. A ghost that has not connected may be about to stop."""
+    followed = replace(ghost, change=None)
+    if ghost.change == CONTINUED:
+        if is_stopped:
+            return on_resume(followed)
+        return followed if ghost.connected and not ghost.stops else ghost
+    if is_stopped or ghost.stops:
+        return followed
+    if not ghost.connected:
+        return ghost
+    stop = Tell(Order.STATE, number=ghost.serial + 1, value=ghost.change or 0)
+    return _order(replace(followed, serial=stop.number, stops=stop.number), stop)
+
+
+def on_resume(ghost: Ghost) -> Ghost:
+    """The body of a stopped ghost continues."""
+    return replace(ghost, stops=0).do(Do.RESUME)
+
+
+def on_awake(ghost: Ghost, number: int) -> Ghost:
+    """The ghost has obeyed an order to stop, and runs again."""
+    return replace(_poll_now(ghost), stops=0) if number == ghost.stops else ghost
+
+
+def on_signal(ghost: Ghost, number: int, got: Got) -> Ghost:
+    """The ghost has received a signal, which it repeats to each ssid until the body has it."""
+    if ghost.kind is not Kind.GHOST:
+        return _order(ghost, Tell(Order.TAKEN, number=number))
+    return _post(ghost, messages.SignalBody(ghost.id, got, number))
+
+
+def on_orphan(ghost: Ghost) -> Ghost:
+    """The ghost's parent has ended."""
+    return _post(ghost, messages.OrphanBody(ghost.id)) if ghost.kind is Kind.GHOST else ghost
+
+
+def on_fork(ghost: Ghost, pid: int, start_time: int) -> Ghost:
+    """A fork keeps the descriptors from now on, and is the ghost."""
+    return replace(ghost, pid=pid, start_time=start_time, status=None, told=False, stops=0)
+
+
+def on_end(ghost: Ghost) -> Ghost:
+    """The process has ended. If the ghost was killed, then the body is killed."""
+    if not ghost.lives:
+        return ghost
+    if ghost.kind is Kind.PLACEHOLDER:
+        return _bury(ghost, Phase.ZOMBIE).do(Do.AWAIT_REAPED)
+    is_due = ghost.kind is Kind.GHOST and ghost.over
+    return _bury(ghost, Phase.DEAD, () if is_due else [ghost.node])
+
+
+def on_kill(ghost: Ghost) -> Ghost:
+    """The ghost is not needed any more, and no node is to hear of its end."""
+    return _bury(ghost, Phase.KILLED).do(Do.KILL, Do.AWAIT_REAPED)
+
+
+def on_reaped(ghost: Ghost, here: int) -> Ghost:
+    """The ghost's PID is free. A child that has moved also has a ghost at its home."""
+    if ghost.phase is not Phase.ZOMBIE:
+        return on_forget(ghost) if ghost.phase is Phase.KILLED else ghost
+    return _bury(ghost, Phase.DEAD, sorted({ghost.below, origin_of(ghost.pid)} - {0, here}))
+
+
+def on_forget(ghost: Ghost) -> Ghost:
+    """The process has not become a ghost after all, or its command has not been started."""
+    return _bury(ghost, Phase.GONE)
+
+
+# -- the body ------------------------------------------------------------------------------------
+
+
+def on_answer(ghost: Ghost, send: Send, answer: object) -> Ghost:
+    """A request has an answer; None also if the node is dead."""
+    if send is not ghost.sent:
+        return ghost
+    ghost, request = replace(ghost, sent=None), send.request
+    if ghost.phase is Phase.DEAD:
+        return replace(ghost, notify=ghost.notify[1:])
+    if ghost.has_moved and not answer:
+        return ghost  # the request follows the body
+    ghost = replace(ghost, outbox=ghost.outbox[1:])
+    if isinstance(request, messages.SignalBody):
+        return _order(ghost, Tell(Order.TAKEN, number=request.once))
+    return ghost
+
+
+def on_status(ghost: Ghost, status: int) -> Ghost:
+    """The ghost is to stop, continue or end. The first end counts."""
+    if ghost.status is not None:
+        return ghost
+    if is_final(status):
+        return replace(_poll_now(ghost), status=status, change=None)
+    return replace(_poll_now(ghost), change=status)
+
+
+def on_body_change(ghost: Ghost, sender: int, report: messages.BodyChanged, uid: int) -> Ghost:
+    """The body has stopped, continued or ended; the ghost belongs to user `uid`."""
+    if sender != ghost.node:
+        return ghost
+    if not is_final(report.status):
+        return on_status(ghost, report.status)
+    if ghost.left_by >= 0:
+        return ghost  # a repeated report
+    users = replace(ghost.users, ended=not report.others)
+    return on_status(replace(ghost, users=users, left_by=-1 if users.gone else uid), report.status)
+
+
+def on_node_lost(ghost: Ghost) -> Ghost:
+    """The body's node is dead."""
+    ghost = replace(ghost, left_by=-1, is_lost=ghost.is_lost or ghost.status is None)
+    return on_status(ghost, SIGKILL)
+
+
+def on_move(ghost: Ghost, sender: int, request: messages.BodyMoves) -> Ghost:
+    """The body is about to continue on another node; too late if the ghost is ending."""
+    if ghost.body_node != sender:
+        return ghost
+    users = ghost.users.move(sender, request.node, request.fds)
+    return replace(ghost, node=request.node, users=users, has_moved=True)
+
+
+def on_close(ghost: Ghost, sender: int, fd: int) -> Ghost:
+    """No process on a node uses one of the ghost's descriptors."""
+    if not ghost.is_used_by(sender):
+        return ghost
+    ghost = replace(ghost, users=ghost.users.close(sender, fd))
+    return _ask_alone(_order(ghost, Tell(Order.CLOSE, fd)) if ghost.users.is_unused(fd) else ghost)
+
+
+def on_users_end(ghost: Ghost, sender: int) -> Ghost:
+    """No process on the body's node uses any of the ghost's descriptors."""
+    if sender != ghost.node:
+        return ghost
+    return _ask_alone(replace(ghost, users=replace(ghost.users, ended=True)))
+
+
+def _ask_alone(ghost: Ghost) -> Ghost:
+    """Have an unused remnant report if it has no children either."""
+    is_unused = ghost.kind is Kind.REMNANT and ghost.users.gone
+    return _order(ghost, Tell(Order.REAP)) if is_unused else ghost
+
+
+def on_recall(ghost: Ghost, source: int, here: int, left: Collection[int]) -> Ghost:
+    """The body is coming here, and leaves the descriptors `left` open on `source`."""
+    return replace(ghost, users=ghost.users.move(source, here, left))
+
+
+def on_home(ghost: Ghost, move: str) -> Ghost:
+    """The connected ghost is to become its body, and to leave a fork for other nodes' users."""
+    if not ghost.users.others:
+        return on_forget(ghost).do(Tell(Order.HOME, data=move.encode()))
+    data = f"{move}\0{','.join(map(str, sorted(ghost.users.kept)))}".encode()
+    ghost = replace(ghost, users=replace(ghost.users, ended=True), told=True, change=None)
+    return _order(ghost, Tell(Order.HOME, size=1, data=data))
+
+
+def make_again(ghost: Ghost) -> Ghost:
+    """Return the record to enter if the ghost fails to become its arriving body."""
+    saved: dict[str, Any] = {**ghost.dump(), "adopted": True}
+    return Ghost(**saved, expected=True, children=ghost.children)
+
+
+# -- the children below a ghost or remnant -------------------------------------------------------
+
+
+def on_child(ghost: Ghost, child: int, status: int) -> Ghost:
+    """A child has ended, stopped or continued."""
+    if child in ghost.dropped:
+        return on_reap(ghost, child) if is_final(status) else ghost
+    if ghost.children.get(child) == status:
+        return ghost
+    ghost = replace(ghost, children={**ghost.children, child: status})
+    return _post(ghost, messages.ChildChanged(ghost.pid, child, status))
+
+
+def on_reap(ghost: Ghost, child: int) -> Ghost:
+    """The body has collected a child's end, or is not to hear of it."""
+    return _order(ghost, Tell(Order.REAP, number=child))
+
+
+def on_child_reaped(ghost: Ghost, child: int) -> Ghost:
+    """No more reports on a child follow. An earlier report would pass for the real child's end."""
+    return replace(on_drop(ghost, child), dropped=ghost.dropped - {child})
+
+
+def on_drop(ghost: Ghost, child: int) -> Ghost:
+    """The process below the ghost is no longer the body's child."""
+    children = {pid: status for pid, status in ghost.children.items() if pid != child}
+    return replace(ghost, children=children, dropped=ghost.dropped | {child})
+
+
+def on_alone(ghost: Ghost) -> Ghost:
+    """The ghost has no children any more."""
+    return on_body_end(ghost) if ghost.users.gone else ghost
+
+
+def on_body_end(ghost: Ghost) -> Ghost:
+    """A remnant's body has ended. Only processes on the body's node lose descriptors."""
+    return ghost.do(Do.KILL) if ghost.kind is Kind.REMNANT else ghost
+
+
+def on_parent_move(ghost: Ghost, node: int) -> Ghost:
+    """The body is on `node` from now on, and has new placeholders there."""
+    reports = (messages.ChildChanged(ghost.pid, *child) for child in ghost.children.items())
+    return ghost if ghost.over else _post(replace(ghost, node=node), *reports)
+
+
+# -- placeholders --------------------------------------------------------------------------------
+
+
+def on_claim(ghost: Ghost, parent: int, below: int) -> Ghost:
+    """A process arrives, and is going to wait for this remnant, or for a process yet unborn."""
+    kind = Kind.PLACEHOLDER
+    return replace(ghost, kind=kind, adopted=True, parent=parent, below=below, arrives=True)
+
+
+def on_arrived(ghost: Ghost) -> Ghost:
+    """The placeholder's parent runs."""
+    return replace(ghost, arrives=False)
+
+
+def on_child_left(ghost: Ghost, home: int, *, has_children: bool) -> Ghost:
+    """The child's home reports on the child from now on."""
+    is_remnant = has_children or not ghost.users.gone
+    return replace(ghost, below=home, node=ghost.node if is_remnant else home)
+
+
+def on_retire(ghost: Ghost, *, has_children: bool) -> Ghost:
+    """The placeholder's parent has left or ended. A placeholder may also be a remnant."""
+    if ghost.over or ghost.status is not None or (ghost.users.gone and not has_children):
+        return on_kill(ghost)
+    return replace(ghost, kind=Kind.REMNANT, parent=0, below=0, arrives=False)

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Records, and the one function that changes them.
+
+A record says what is wanted. An event is a function that returns the changed record, and
+`advance` then asks for whatever is still owed. So a new ssid only has to load the records.
+"""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+from collections.abc import Callable, Iterator, Mapping
+from typing import ClassVar, Concatenate, Generic, ParamSpec, Self, TypeVar
+
+from ssi.node.process.lifecycle.effects import Do, Effect
+
+Boots = Mapping[int, str]
+"""The boot ID of each node that is alive."""
+
+
+@dataclasses.dataclass(frozen=True, eq=False, repr=False)
+class Entry:
+    """The base of records."""
+
+    SAVED: ClassVar[tuple[str, ...]]
+    """The fields that the next ssid gets."""
+
+    id: str
+    _: dataclasses.KW_ONLY
+    boot: tuple[int, str] = (0, "")
+    """The node at the record's other end, and its boot ID. A later boot knows nothing of us."""
+    effects: tuple[Effect, ...] = ()
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the record has left the table. No event changes such a record."""
+        return False
+
+    @property
+    def found_by(self) -> int:
+        """The PID by which callers find the record; 0 for none."""
+        return 0
+
+    def advance(self, boots: Boots | None) -> Self:  # noqa: ARG002
+        """Return the record with the effects that are due. `boots` is None until a view comes."""
+        return self
+
+    def do(self, *effects: Effect) -> Self:
+        """Return the record with more effects."""
+        return dataclasses.replace(self, effects=self.effects + effects)
+
+    def follow(self, node: int, boots: Boots | None) -> tuple[Self, bool]:
+        """Make `node` the other end; also return whether that node has died since."""
+        if boots is None or not node:
+            return self, False
+        if self.boot[0] != node:
+            return dataclasses.replace(self, boot=(node, boots.get(node, ""))), node not in boots
+        return self, boots.get(node) != self.boot[1]
+
+    def dump(self) -> dict[str, object]:
+        """Return the saved fields."""
+        return {name: getattr(self, name) for name in ("id", "boot", *self.SAVED)}
+
+
+R = TypeVar("R", bound=Entry)
+P = ParamSpec("P")
+
+
+def step(record: R, event: Callable[[R], R], boots: Boots | None) -> tuple[R, list[Effect]]:
+    """Return the record after an event, and the effects in their order.
+
+    The record is saved before all other effects, and removed after them. So the next ssid has the
+    reason for each effect that this ssid may have carried out.
+    """
+    after = event(record).advance(boots)
+    effects = list(after.effects)
+    if after.is_gone:
+        effects.append(Do.REMOVE)
+    elif Do.SAVE not in effects and after.dump() != record.dump():
+        effects.insert(0, Do.SAVE)
+    return dataclasses.replace(after, effects=()), effects
+
+
+class Table(Generic[R]):
+    """The records of one kind. A record keeps its identity, so that its holders see each change."""
+
+    def __init__(self, carry_out: Callable[[R, Effect], None]) -> None:
+        self._carry_out = carry_out
+        self._by_id: dict[str, R] = {}
+        self._by_pid: dict[int, R] = {}
+        self._due: collections.deque[tuple[R, Effect]] = collections.deque()
+        self._is_busy = False
+        self.boots: Boots | None = None
+
+    def __iter__(self) -> Iterator[R]:
+        return iter(list(self._by_id.values()))
+
+    def get(self, key: str) -> R | None:
+        """Return the record with that ID."""
+        return self._by_id.get(key)
+
+    def find(self, pid: int) -> R | None:
+        """Return the record that has that PID at present."""
+        return self._by_pid.get(pid)
+
+    def load(self, record: R) -> None:
+        """Enter a record that the previous ssid has saved."""
+        self._by_id[record.id] = record
+        if record.found_by:
+            self._by_pid[record.found_by] = record
+
+    def add(self, record: R) -> R:
+        """Enter and save a new record."""
+        self.apply(record, lambda new: dataclasses.replace(new, effects=(Do.SAVE, *new.effects)))
+        return record
+
+    def see(self, boots: Boots) -> None:
+        """Take a new view."""
+        if boots != self.boots:
+            self.boots = boots
+            for record in self:
+                self.apply(record, lambda same: same)
+
+    def apply(
+        self, record: R, event: Callable[Concatenate[R, P], R], *args: P.args, **kwargs: P.kwargs
+    ) -> None:
+        """Change a record, and carry out the effects."""
+        if record.is_gone:
+            return
+        after, effects = step(record, lambda one: event(one, *args, **kwargs), self.boots)
+        self._by_id.pop(record.id, None)
+        if self._by_pid.get(record.found_by) is record:
+            del self._by_pid[record.found_by]
+        vars(record).update(vars(after))
+        if not record.is_gone:
+            self.load(record)
+        self._due.extend((record, effect) for effect in effects)
+        # An effect may have its result at once, whose effects then wait for their turn.
+        if not self._is_busy:
+            self._is_busy = True
+            try:
+                while self._due:
+                    self._carry_out(*self._due.popleft())
+            finally:
+                self._is_busy = False

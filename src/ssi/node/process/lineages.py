@@ -1,0 +1,168 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Finds and ends the processes of a lineage (ssi.node.base.marks) on all nodes.
+
+Init and keepalive start a lineage only after its former processes have ended on each living node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import functools
+import logging
+import os
+import signal
+from collections.abc import Callable, Mapping, Sequence
+from typing import Annotated
+
+from ssi.common.wire import Natural
+from ssi.node.base.caller import Pid
+from ssi.node.base.marks import read_mark
+from ssi.node.base.processes import read_stat
+from ssi.node.base.waiting import by_own_thread, wait_until
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.view import NodeState
+from ssi.node.process.location import Locator
+
+logger = logging.getLogger(__name__)
+
+ARRIVES_S = 20.0
+STEP_S = 0.05
+LONGEST_STEP_S = 1.0
+
+_STATE, _GROUP, _SESSION, _THREADS = 0, 2, 3, 17  # of /proc/PID/stat, counted behind the name
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Choice:
+    """A choice among the processes of a lineage."""
+
+    lineage: Natural
+    floats: bool = False
+    """Whether a process may be between two nodes."""
+    spared: tuple[Natural, ...] = ()
+    """The processes that these nodes have started do not count."""
+    leader: Natural = 0
+    """This group and this session count too: `spawndaemon -R` marks only one process."""
+    only_main: bool = False
+    """Whether only a service's main processes count, and not their forks."""
+
+
+class FindLineage(Request[Sequence[Pid]], kind="lineage-find"):
+    """Name the chosen processes that run here."""
+
+    choice: Choice
+
+
+class SignalLineage(Request[Sequence[Pid]], kind="lineage-signal"):
+    """Signal the chosen processes and their ghosts, and name them."""
+
+    choice: Choice
+    number: Annotated[int, range(signal.SIGTERM + 1)]
+
+
+def _is_led(pid: int, leader: int) -> bool:
+    fields = read_stat(pid)
+    return str(leader) in {fields[_GROUP], fields[_SESSION]}
+
+
+def _lives(pid: int) -> bool:
+    """Return whether a process may still have its files open; a zombie may have further threads."""
+    fields = read_stat(pid)
+    return fields[_STATE] not in "ZX" or int(fields[_THREADS]) > 1
+
+
+def list_chosen(choice: Choice) -> list[int]:
+    """Return the chosen processes of this node, including ghosts."""
+    found = []
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        mark = read_mark(pid)
+        if mark and choice.only_main and mark.main != pid:
+            continue
+        marked = mark and mark.lineage == choice.lineage and mark.node not in choice.spared
+        with contextlib.suppress(OSError):
+            if (marked or (choice.leader and _is_led(pid, choice.leader))) and _lives(pid):
+                found.append(pid)
+    return found
+
+
+class Lineages:
+    """The requests about a lineage, and this node's answers."""
+
+    def __init__(self, cluster: Cluster, rpc: Rpc, locator: Locator, ics: Ics) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._locator = locator
+        ics.serve(
+            FindLineage.answered_by(self._answer_find),
+            SignalLineage.answered_by(self._answer_signal),
+        )
+
+    def everywhere(self, choice: Choice) -> dict[int, Choice]:
+        """Return `choice` for each node that may have processes of a lineage."""
+        view = self._cluster.state.view
+        start_time = [node for node in view.alive if view.state_of(node) is not NodeState.COMINGUP]
+        return dict.fromkeys(start_time, choice)
+
+    async def locate(self, choice: Choice, pid: int) -> int | None:
+        """Return the node on which process `pid` of a lineage runs; None if there is none."""
+        for _ in range(1 + choice.floats):  # the process may pass between two nodes' answers
+            found = await self._ask(FindLineage, self.everywhere(choice))
+            if node := next((node for node, pids in found.items() if pid in pids), None):
+                return node
+        return None
+
+    async def end(self, choices: Mapping[int, Choice], what: str, *, timeout_s: float) -> None:
+        """End the processes that `choices` chooses on each node; return when they have ended.
+
+        The processes get SIGTERM, and SIGKILL after `timeout_s`. `what` names them in the log.
+        """
+        loop = asyncio.get_running_loop()
+        left = await self._ask(functools.partial(SignalLineage, number=signal.SIGTERM), choices)
+        if left:
+            logger.info("%s: ending its processes, by node: %s", what, left)
+        began = loop.time()
+        # A process that moves may pass between two nodes' answers: then two rounds must find none.
+        rounds = 1 + any(choice.floats for choice in choices.values())
+        empty = int(not left)
+        while empty < rounds:
+            waited_s = loop.time() - began
+            await asyncio.sleep(min(STEP_S + waited_s / 10, LONGEST_STEP_S) if left else 0)
+            number = signal.SIGKILL if loop.time() - began >= timeout_s else 0
+            left = await self._ask(functools.partial(SignalLineage, number=number), choices)
+            empty = 0 if left else empty + 1
+
+    async def _ask(
+        self, make: Callable[[Choice], Request[Sequence[int]]], choices: Mapping[int, Choice]
+    ) -> dict[int, list[int]]:
+        """Return the PIDs in the answers, for each node that has named any."""
+        found: dict[int, list[int]] = {}
+        for choice in set(choices.values()):
+            nodes = [node for node in choices if choices[node] == choice]
+            answers = await self._rpc.ask_all(nodes, make(choice))
+            found.update((node, list(pids)) for node, pids in answers.items() if pids)
+        return found
+
+    async def _list(self, choice: Choice) -> set[int]:
+        if choice.floats:
+            # A process has no mark before CRIU has restored its limits.
+            arriving = set(self._locator.arriving)
+            await wait_until(lambda: not arriving & self._locator.arriving, timeout_s=ARRIVES_S)
+        return set(await by_own_thread(lambda: list_chosen(choice)))
+
+    async def _answer_find(self, request: FindLineage, _: Call) -> list[int]:
+        return sorted(await self._list(request.choice) - self._locator.hidden)
+
+    async def _answer_signal(self, request: SignalLineage, _: Call) -> list[int]:
+        # A ghost counts: its body may not have started yet. Stand-ins and pagers end by themselves.
+        found = await self._list(request.choice)
+        pids = found - (self._locator.hidden - self._locator.ghosts.pids)
+        for pid in pids if request.number else ():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, request.number)
+                os.kill(pid, signal.SIGCONT)  # a stopped process could not react
+        return sorted(pids)

@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The rows of `ps` for the processes that users run on this node."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from ssi.node.base.caller import read_caller
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import count_ran_s, list_userland
+from ssi.node.base.smallfiles import read_bytes, read_text
+
+MAX_COMMAND = 4096
+"""The most characters of a command in a row."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Row:
+    """A process."""
+
+    pid: int
+    ppid: int
+    uid: int
+    """The effective user."""
+    state: str
+    """A letter, as in ps."""
+    time_s: float
+    """The CPU time that the process itself has used."""
+    command: str
+
+
+def parse_row(stat: str, uid: int, words: bytes) -> Row:
+    """Return the row for /proc/PID/stat and cmdline; the name replaces an empty command line."""
+    head, _, rest = stat.rpartition(")")
+    pid, _, name = head.partition("(")
+    fields = rest.split()
+    command = words.replace(b"\0", b" ").strip().decode(errors="replace") or f"[{name}]"
+    return Row(int(pid), int(fields[1]), uid, fields[0], count_ran_s(fields), command[:MAX_COMMAND])
+
+
+def list_rows(is_hidden: Callable[[int], bool], *, everything: bool) -> Iterator[Row]:
+    """Yield the userland's processes and their zombie children, by PID; or all processes."""
+    people = {pid for pid in list_userland() if origin_of(pid)}
+    for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
+        if is_hidden(pid) or not (everything or origin_of(pid)):
+            continue
+        row = _read_row(pid)
+        if row and (everything or pid in people or (row.state == "Z" and row.ppid in people)):
+            yield row
+
+
+def _read_row(pid: int) -> Row | None:
+    directory = Path(f"/proc/{pid}")
+    try:
+        uid = read_caller(pid).uids[1]
+        return parse_row(read_text(directory / "stat"), uid, read_bytes(directory / "cmdline"))
+    except (OSError, ValueError, IndexError):
+        return None  # the process has just ended

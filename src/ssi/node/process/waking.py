@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Looks at a ghost's process, and wakes it (native/bin/onnode.c)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import struct
+from pathlib import Path
+
+from ssi.node.base.libc import syscall
+from ssi.node.base.processes import START, read_stat
+from ssi.node.process.lifecycle.ghost import Ghost, Sight
+from ssi.node.process.orders import OWN_SIGNAL
+
+PROGRAM = "/usr/bin/onnode"
+_QUEUEINFO = 129  # x86-64
+_INFO = struct.Struct("=iii4xIIi")
+INFO_SIZE = 128
+_QUIETLY = 0x551
+"""The si_errno of a SIGCONT that the parent does not hear of (continue-quietly.patch)."""
+
+
+def look(ghost: Ghost) -> Sight:
+    """Return the state of the process that is, or is to become, this ghost."""
+    try:
+        fields = read_stat(ghost.pid)
+        if ghost.start_time not in {0, int(fields[START])}:
+            return Sight.NOTHING
+    except (OSError, ValueError, IndexError):
+        return Sight.NOTHING
+    if fields[0] == "T":
+        return Sight.STOPPED
+    return Sight.GHOST if _is_ghost(ghost.pid) else Sight.PROGRAM
+
+
+def _is_ghost(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/exe").readlink().name == Path(PROGRAM).name
+    except OSError:
+        return False
+
+
+def is_stopped(pid: int) -> bool:
+    """Return whether a process is there, and stopped."""
+    try:
+        return read_stat(pid)[0] == "T"
+    except (OSError, IndexError):
+        return False
+
+
+def wake(pid: int, *, quietly: bool = True) -> None:
+    """Send a SIGCONT that the ghost does not forward; `quietly` the parent hears nothing of it."""
+    info = _INFO.pack(signal.SIGCONT, _QUIETLY if quietly else 0, -1, os.getpid(), 0, OWN_SIGNAL)
+    with contextlib.suppress(ProcessLookupError):
+        syscall(_QUEUEINFO, pid, signal.SIGCONT, info.ljust(INFO_SIZE, b"\0"))

@@ -1,0 +1,141 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Where the cluster's addresses are: on the director's interface, on a dummy of each other node.
+
+So each node accepts the packets that the director passes on, and only the director answers for the
+addresses.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+from pathlib import Path
+
+from ssi.common import addresses
+from ssi.common.addresses import is_cluster_address, is_ipv6, node_address, pack
+from ssi.node.base.routes import Routes, Rule
+from ssi.node.userland.root import run
+
+SYSCTL = Path("/proc/sys/net/ipv4")
+DUMMY = "dummy0"
+
+TO_ADDRESS, FROM_ADDRESS = 500, 1010
+"""Rules by their preference, and tables. ssid moves the kernel's own rule for local addresses
+behind the first: with that rule in front a node would reach only itself at the cluster's
+addresses."""
+
+_ANNOUNCE = struct.Struct(">6s6sH8s6s4s6s4s")
+_ARP = 0x0806
+_ANSWER = bytes.fromhex("0001080006040002")
+
+# The same for IPv6: a neighbour advertisement that overrides cached entries.
+_ADVERTISE = struct.Struct(">BxxxI16sBB6s")
+_ADVERTISEMENT, _OVERRIDE, _LINK_ADDRESS = 136, 1 << 29, 2
+_ALL_NODES = "ff02::1"
+_HOPS = 255
+
+
+async def prepare(interface: str) -> None:
+    """Apply the settings common to all nodes and addresses; raises OSError, SsiError.
+
+    The settings may be in place already.
+    """
+    for name in "all", interface:
+        conf = SYSCTL / "conf" / name
+        for key, value in (
+            ("rp_filter", 0), ("send_redirects", 0), ("arp_announce", 2), ("arp_ignore", 1)
+        ):  # fmt: skip
+            (conf / key).write_text(str(value))
+    # Other nodes answer from the addresses, too, and a node's own packets may come back.
+    (SYSCTL / "conf" / interface / "accept_local").write_text("1")
+    (SYSCTL / "ip_forward").write_text("1")
+    # A client whose node has died gets a reset when the client sends again.
+    (SYSCTL / "vs/expire_nodest_conn").write_text("1")
+    # Without ipvs-hide-replaced.patch a resize of the table can reset a client of a moving server.
+    # With 16 connections for each bucket, the table first grows at thousands of connections.
+    with contextlib.suppress(FileNotFoundError):  # an older kernel's table has one size
+        (SYSCTL / "vs/conn_lfactor").write_text("4")
+    await run("ip", "link", "set", DUMMY, "up")
+
+
+def add_routes(interface: str, *, ipv6: bool) -> None:
+    """Add the routes for packets from the cluster's addresses of one family; raises OSError."""
+    network, everywhere = f"{addresses.NETWORK}/{addresses.PREFIX_LENGTH}", "0.0.0.0/0"
+    gateway, mac = addresses.CLUSTER_GATEWAY, addresses.CLUSTER_GATEWAY_MAC
+    if ipv6:
+        network, everywhere = f"{addresses.NETWORK6}/{addresses.PREFIX_LENGTH6}", "::/0"
+        gateway = addresses.CLUSTER_GATEWAY6
+    with Routes() as line:
+        line.defer_local(ipv6=ipv6)
+        line.set_route(network, interface, FROM_ADDRESS)
+        line.set_route(everywhere, interface, FROM_ADDRESS, gateway=gateway)
+        # The gateway answers neighbour requests only for IPv4.
+        line.set_neighbour(gateway, mac, interface)
+
+
+def find_places(interface: str) -> set[str]:
+    """Return the cluster's addresses that this node has now; raises OSError."""
+    with Routes() as line:
+        return {*filter(is_cluster_address, line.list_single(interface, DUMMY))}
+
+
+class Place:
+    """How this node has one address. Its methods raise OSError."""
+
+    def __init__(self, address: str, node: int, interface: str) -> None:
+        self._address = address
+        self._node = node
+        self._interface = interface
+        self._rules = (
+            Rule(TO_ADDRESS, TO_ADDRESS, is_ipv6(address), target=address),
+            Rule(FROM_ADDRESS, FROM_ADDRESS, is_ipv6(address), source=address),
+        )
+
+    def receive(self) -> None:
+        """Receive for the address from now on."""
+        (SYSCTL / "vs/backup_only").write_text("0")
+        self._have(self._interface, DUMMY, here=True)
+        self.announce()
+
+    def leave(self) -> None:
+        """Have another node receive."""
+        # A node must not balance a connection that the director has passed on.
+        (SYSCTL / "vs/backup_only").write_text("1")
+        self._have(DUMMY, self._interface, here=False)
+
+    def give_up(self) -> None:
+        """Remove the address from this node."""
+        with Routes() as line:
+            for rule in self._rules:
+                line.delete_rule(rule)
+            line.delete_route(self._address, TO_ADDRESS)
+            for device in DUMMY, self._interface:
+                line.delete_address(self._address, device)
+
+    def _have(self, device: str, other: str, *, here: bool) -> None:
+        with Routes() as line:
+            line.add_address(self._address, device)
+            line.delete_address(self._address, other)
+            # Programs of this node connect to the address from the node's own address.
+            own = node_address(self._node, ipv6=is_ipv6(self._address))
+            line.set_route(self._address, self._interface, TO_ADDRESS, source=own, here=here)
+            for rule in self._rules:
+                line.add_rule(rule)
+
+    def announce(self) -> None:
+        """Announce to all nodes that the address is here.
+
+        The announcement is a reply: a node ignores a request about an address of its own.
+        """
+        own = bytes.fromhex(addresses.node_mac(self._node).replace(":", ""))
+        address = pack(self._address)
+        if is_ipv6(self._address):
+            packet = _ADVERTISE.pack(_ADVERTISEMENT, _OVERRIDE, address, _LINK_ADDRESS, 1, own)
+            with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as line:
+                line.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, _HOPS)
+                line.sendto(packet, (_ALL_NODES, 0, 0, socket.if_nametoindex(self._interface)))
+            return
+        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as line:
+            line.bind((self._interface, _ARP))
+            line.send(_ANNOUNCE.pack(b"\xff" * 6, own, _ARP, _ANSWER, own, address, own, address))

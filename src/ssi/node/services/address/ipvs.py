@@ -1,0 +1,216 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The kernel's balancer (IPVS), set by netlink: the nodes to which each port is routed."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+import socket
+import struct
+from collections.abc import Sequence
+from pathlib import Path
+
+from ssi.common.addresses import is_ipv6, node_address, pack
+from ssi.node.base.firewall import IPVS_SYNC
+from ssi.node.base.netlink import Netlink, attribute, nest, read_attributes
+from ssi.node.base.smallfiles import read_text
+from ssi.node.cluster.state.listeners import Port, Protocol
+from ssi.node.objects.connections.connection import NUMBERS
+from ssi.node.services.address.ports import PORTS
+
+TABLE, CONNECTIONS = Path("/proc/net/ip_vs"), Path("/proc/net/ip_vs_conn")
+SCHEDULER = "wlc"
+"""The fewest connections, by weight."""
+
+SYNC_ID = 7
+"""The id in ssid's sync messages."""
+
+_GENERIC = 16
+_FIND_FAMILY, _FAMILY_ID, _FAMILY_NAME = 3, 1, 2
+_NEW_SERVICE, _DELETE_SERVICE = 1, 3
+_NEW_DEST, _SET_DEST, _DELETE_DEST = 5, 6, 7
+_NEW_DAEMON, _SET_CONFIG = 9, 12
+_SERVICE, _DEST, _DAEMON, _TCP_TIMEOUT = 1, 2, 3, 4
+_DIRECT = 3
+_BACKUP = 2
+_ESTABLISHED, _NORMAL = 1, 0
+"""States of connections by TCP, and by UDP."""
+
+# The format in which a director updates its backups: the message's head, and the fields of each
+# connection before the addresses of the client, the service and the node.
+_SYNC_HEAD = struct.Struct(">BBHBbH")
+_SYNC_ENTRY = struct.Struct(">BBHIHHHHII")
+_IPV6 = 1
+_AT_ONCE = 100
+
+LASTS_S = 24 * 3600
+"""The kernel forgets a TCP connection whose client is silent for so long, and then resets it."""
+_USUAL_TIMEOUT = 0
+
+_SERVICE_LINE = re.compile(r"(TCP|UDP) +(\S+):([0-9A-F]{4}) ")
+_DEST_LINE = re.compile(r" +-> (\S+):[0-9A-F]{4} +\w+ +(\d+) +(\d+) +(\d+)")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Dest:
+    """A node to which a port is routed."""
+
+    weight: int
+    """0: the node gets no new connections."""
+    connections: int = 0
+
+
+def _read_address(text: str) -> bytes:
+    """Return an address of the table: C0A832C8, or all digits of an IPv6 address in brackets."""
+    return bytes.fromhex(text.strip("[]").replace(":", ""))
+
+
+def _find_node(address: bytes) -> int:
+    """Return the node that has an address; the inverse of node_address."""
+    return address[-1] if len(address) == 4 else int(address[-2:].hex())
+
+
+def parse_table(text: str, address: str) -> dict[Port, dict[int, Dest]]:
+    """Return the kernel's table for `address`: nodes by ports."""
+    own = pack(address)
+    table: dict[Port, dict[int, Dest]] = {}
+    nodes: dict[int, Dest] = {}
+    for line in text.splitlines():
+        if service := _SERVICE_LINE.match(line):
+            nodes = {}
+            if _read_address(service[2]) == own:
+                table[Port(Protocol(service[1].lower()), int(service[3], 16))] = nodes
+        elif dest := _DEST_LINE.match(line):
+            nodes[_find_node(_read_address(dest[1]))] = Dest(
+                int(dest[2]), int(dest[3]) + int(dest[4])
+            )
+    return table
+
+
+class Ipvs:
+    """The table for one address."""
+
+    def __init__(self, address: str) -> None:
+        """Raises OSError if the kernel has no balancer."""
+        self._address = address
+        self._own = pack(address)
+        self._is_ipv6 = is_ipv6(address)
+        self._line = Netlink(_GENERIC)
+        payload = struct.pack("=BBH", _FIND_FAMILY, 1, 0) + attribute(_FAMILY_NAME, b"IPVS\0")
+        try:
+            (reply,) = self._line.ask(_GENERIC, payload)
+        except OSError:
+            self._line.close()
+            raise
+        self._family = int.from_bytes(read_attributes(reply[4:])[_FAMILY_ID], "little")
+
+    def close(self) -> None:
+        """Leave the table as it is."""
+        self._line.close()
+
+    def _do(self, command: int, *attributes: bytes) -> None:
+        self._line.ask(self._family, struct.pack("=BBH", command, 0, 0) + b"".join(attributes))
+
+    def read(self) -> dict[Port, dict[int, Dest]]:
+        """Return the table."""
+        return parse_table(read_text(TABLE), self._address)
+
+    def _name(self, port: Port) -> bytes:
+        return (
+            attribute(1, struct.pack("=H", socket.AF_INET6 if self._is_ipv6 else socket.AF_INET))
+            + attribute(2, struct.pack("=H", NUMBERS[port.protocol]))
+            + attribute(3, self._own.ljust(16, b"\0"))
+            + attribute(4, struct.pack(">H", port.number))
+        )
+
+    def add(self, port: Port) -> None:
+        """Balance a port, which has no node yet."""
+        whole = struct.pack("=I", 128) if self._is_ipv6 else b"\xff" * 4
+        self._do(_NEW_SERVICE, nest(
+            _SERVICE, self._name(port), attribute(6, SCHEDULER.encode() + b"\0"),
+            attribute(7, struct.pack("=II", 0, 0xFFFFFFFF)), attribute(8, struct.pack("=I", 0)),
+            attribute(9, whole),
+        ))  # fmt: skip
+
+    def remove(self, port: Port) -> None:
+        """Stop balancing a port."""
+        self._do(_DELETE_SERVICE, nest(_SERVICE, self._name(port)))
+
+    def _pack_node(self, node: int) -> bytes:
+        return pack(node_address(node, ipv6=self._is_ipv6))
+
+    def _change_dest(self, command: int, port: Port, node: int, *more: bytes) -> None:
+        there = (
+            attribute(1, self._pack_node(node).ljust(16, b"\0")),
+            attribute(2, struct.pack(">H", port.number)),
+        )
+        self._do(command, nest(_SERVICE, self._name(port)), nest(_DEST, *there, *more))
+
+    def route(self, port: Port, node: int, weight: int) -> None:
+        """Route a port to a node, too, or change its weight."""
+        limits = attribute(5, struct.pack("=I", 0)) + attribute(6, struct.pack("=I", 0))
+        options = (
+            attribute(3, struct.pack("=I", _DIRECT)), attribute(4, struct.pack("=I", weight)),
+            limits,
+        )  # fmt: skip
+        try:
+            self._change_dest(_NEW_DEST, port, node, *options)
+        except FileExistsError:
+            self._change_dest(_SET_DEST, port, node, *options)
+
+    def leave(self, port: Port, node: int) -> None:
+        """Stop routing a port to a node: its connections there end."""
+        self._change_dest(_DELETE_DEST, port, node)
+
+    def extend_timeout(self) -> None:
+        """Replace the kernel's 15 minutes, which end before TCP's first keepalive probe."""
+        self._do(_SET_CONFIG, attribute(_TCP_TIMEOUT, struct.pack("=I", LASTS_S)))
+
+    def accept_sync(self, interface: str) -> None:
+        """Make the kernel accept the sync messages that `add_connections` sends."""
+        role = attribute(1, struct.pack("=I", _BACKUP))
+        device = attribute(2, interface.encode() + b"\0")
+        number = attribute(3, struct.pack("=I", SYNC_ID))
+        port = attribute(7, struct.pack("=H", IPVS_SYNC[1]))
+        with contextlib.suppress(FileExistsError):  # an earlier ssid has done so
+            self._do(_NEW_DAEMON, nest(_DAEMON, role, device, number, port))
+
+    def add_connections(
+        self, interface: str, connections: Sequence[tuple[bytes, int]],
+        protocol: Protocol = Protocol.TCP,
+    ) -> None:  # fmt: skip
+        """Make the kernel route each of these existing connections to its node."""
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
+            index = socket.if_nametoindex(interface)
+            line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, struct.pack("=8xi", index))
+            line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)
+            # No other node receives the message.
+            line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, 0)
+            for start in range(0, len(connections), _AT_ONCE):
+                some = connections[start : start + _AT_ONCE]
+                entries = b"".join(self._render_connection(protocol, *one) for one in some)
+                head = _SYNC_HEAD.pack(0, SYNC_ID, _SYNC_HEAD.size + len(entries), len(some), 1, 0)
+                line.sendto(head + entries, IPVS_SYNC)
+
+    def _render_connection(self, protocol: Protocol, connection: bytes, node: int) -> bytes:
+        client = connection[: -PORTS.size]
+        client_port, port = PORTS.unpack(connection[-PORTS.size :])
+        addresses = client + self._own + self._pack_node(node)
+        state = _ESTABLISHED if protocol is Protocol.TCP else _NORMAL
+        return _SYNC_ENTRY.pack(
+            _IPV6 if self._is_ipv6 else 0, NUMBERS[protocol], _SYNC_ENTRY.size + len(addresses),
+            _DIRECT, state, client_port, port, port, 0, _USUAL_TIMEOUT,
+        ) + addresses  # fmt: skip
+
+
+def read_connections(address: str, protocol: Protocol, state: str = "") -> dict[bytes, int]:
+    """Return the connections with `address` that the kernel routes, and the node of each."""
+    found = {}
+    for line in read_text(CONNECTIONS).splitlines():
+        fields = line.split()
+        if fields[0] == protocol.upper() and state in {"", fields[7]}:
+            client, client_port, own, port, node = map(_read_address, fields[1:6])
+            if own == pack(address):
+                found[client + client_port + port] = _find_node(node)
+    return found

@@ -1,0 +1,325 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's part in the cluster addresses: ssid reports where programs listen, and balances.
+
+The init node is the director. All nodes have the same table, and the next director asks all nodes
+for their connections, so existing connections continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+
+from ssi.common.addresses import is_ipv6, pack, parse_cluster_address
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import Director
+from ssi.common.nodes import NodeNumber
+from ssi.node.base.health import auto_restart
+from ssi.node.base.hostline import HostLine
+from ssi.node.base.settings import Settings
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.listeners import Listen, Port, Protocol
+from ssi.node.cluster.state.state import State
+from ssi.node.objects.connections import moving
+from ssi.node.objects.connections.connections import Connections, MovePorts, RouteAtDirector
+from ssi.node.services.address.conf import follow_conf
+from ssi.node.services.address.interface import add_routes, find_places, prepare
+from ssi.node.services.address.ipvs import Ipvs
+from ssi.node.services.address.ports import PORTS, Sockets, merge_ports
+from ssi.node.services.address.served import Served
+from ssi.node.services.leveller.choice import Load
+
+logger = logging.getLogger(__name__)
+
+POLL_S = 1.0
+"""ssid finds a new listener within this time: the kernel sends no notice."""
+
+WEIGH_S = 5.0
+"""The interval at which ssid reads the nodes' loads."""
+
+ANSWER_S = 15.0
+"""A node that answers later loses its connections; no client can connect meanwhile."""
+
+LISTENS_S = 5.0
+"""A new client of a moved process waits at most so long until all nodes know the listener's
+node."""
+
+MOST = 10_000
+"""The most connections that a node reports to a new director: they are one message."""
+
+ListLoads = Callable[[], Mapping[int, Load]]
+
+
+class ListConnections(Request[bytes], kind="address-connections"):
+    """Asks for a node's TCP connections at a cluster address, packed (ports.PORTS)."""
+
+    address: str
+    living: Sequence[NodeNumber]
+    """A process that is still arriving from one of these nodes does not count."""
+
+
+def _split(packed: bytes, address: str) -> list[bytes]:
+    """Return the connections at `address`, each for itself."""
+    size = len(pack(address)) + PORTS.size
+    return [packed[start : start + size] for start in range(0, len(packed) - size + 1, size)]
+
+
+class ClusterAddress:
+    """Serves the cluster's addresses on this node."""
+
+    def __init__(
+        self, settings: Settings, cluster: Cluster, ics: Ics, host: HostLine, list_loads: ListLoads,
+        connections: Connections,
+    ) -> None:  # fmt: skip
+        self._initial = settings.addresses
+        self._interface = settings.interface
+        self._cluster = cluster
+        self._host = host
+        self._list_loads = list_loads
+        self._served: dict[str, Served] = {}
+        self._failures: dict[str, str] = {}
+        """The last logged failure of each address."""
+        self._rpc = Rpc(cluster, ics)
+        self._poll_now = asyncio.Event()
+        self._routing = asyncio.Lock()
+        """A new director's list of connections may be older than the news of a move, and the
+        balancing must not remove a node while the kernel routes a connection there."""
+        self._connections = connections
+        connections.on_listening = self._poll_now.set
+        ics.serve(
+            ListConnections.answered_by(self._answer_connections),
+            RouteAtDirector.answered_by(self._answer_route),
+            MovePorts.answered_by(self._answer_listens),
+        )
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        await self._cluster.wait_known()
+        try:
+            ipvs, sockets = Ipvs(self._initial[0]), Sockets()
+        except OSError as error:
+            logger.warning("%s leads nowhere: this kernel has no IPVS: %s", self._initial[0], error)
+            return
+        with contextlib.closing(ipvs), contextlib.closing(sockets):
+            try:
+                await prepare(self._interface)
+                ipvs.accept_sync(self._interface)
+                # An earlier ssid may have served addresses that are no longer listed.
+                for address in find_places(self._interface):
+                    self._serve(address)
+            except (OSError, SsiError) as error:
+                logger.error("the cluster's addresses: %s", error)
+                return
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._report_ports(sockets))
+                group.create_task(self._follow())
+                group.create_task(auto_restart("cvip.conf", lambda: follow_conf(self._cluster)))
+
+    @contextlib.contextmanager
+    def _alone(self, address: str) -> Iterator[None]:
+        """Confine a failure within the context to one address, which ssid tries again."""
+        try:
+            yield
+        except OSError as error:
+            if self._failures.get(address) != str(error):
+                logger.error("%s: %s", address, error)
+            self._failures[address] = str(error)
+            if address in self._served:
+                self._served[address].receives = None
+
+    def _serve(self, address: str) -> None:
+        if address in self._served:
+            return
+        if not any(is_ipv6(other) == is_ipv6(address) for other in self._served):
+            add_routes(self._interface, ipv6=is_ipv6(address))
+        self._served[address] = Served(address, self._cluster.node, self._interface)
+
+    async def _report_ports(self, sockets: Sockets) -> None:
+        node, boot = self._cluster.node, self._cluster.boot
+        while True:
+            state = self._cluster.known
+            with contextlib.suppress(OSError):  # the next round asks again
+                reported = state.listeners.ports_of(node, boot) if state else {}
+                ports = merge_ports(
+                    sockets.find_ports(self._served), reported, self._list_unsettled()
+                )
+                if state and reported != ports:
+                    self._cluster.propose(Listen(node, boot, ports))
+            self._poll_now.clear()
+            await wait_at_most(POLL_S, self._poll_now.wait())
+
+    def _list_unsettled(self) -> set[Port]:
+        """Return the ports of moves whose change the director must not learn of yet.
+
+        A process that comes may still be refused. And between the source's report and the
+        target's, the director would refuse the clients of a server that leaves.
+        """
+        alone = {self._cluster.node}
+        return {
+            port for its in moving.list_all() for port in its.ports
+            if its.source or self._find_listeners().get(port) == alone
+        }  # fmt: skip
+
+    async def _follow(self) -> None:
+        living = frozenset[int]()
+        while True:
+            state = self._cluster.known
+            try:
+                if state:
+                    async with self._routing:
+                        await self._take_role(state)
+                        if living - state.view.alive:
+                            await self._settle_stranded()
+                        self._balance(state)
+                    living = state.view.alive
+                    self._poll_now.set()  # a target may have reported its ports
+            except (OSError, SsiError) as error:
+                logger.error("the cluster's addresses: %s", error)
+                for served in self._served.values():
+                    served.receives = None
+            await self._wait_news(state)
+
+    async def _wait_news(self, state: State | None) -> None:
+        """Wait until listeners, addresses or view differ from `state`, or for WEIGH_S."""
+
+        def is_news() -> bool:
+            now = self._cluster.known
+            if now is None or state is None:
+                return now is not state
+            return (
+                now.view is not state.view
+                or now.listeners is not state.listeners
+                or now.addresses is not state.addresses
+            )
+
+        await wait_at_most(WEIGH_S, self._cluster.changes.wait_for(is_news))
+
+    async def _take_role(self, state: State) -> None:
+        """Receive for all addresses if this is the director, for none if not."""
+        wanted = state.addresses.find_all(self._initial)
+        receives = state.view.init_node == self._cluster.node
+        gone = self._served.keys() - wanted
+        for address in gone:
+            with self._alone(address), contextlib.closing(self._served.pop(address)) as served:
+                served.give_up()
+        for address in wanted:
+            with self._alone(address):
+                self._serve(address)
+        new = [address for address, one in self._served.items() if one.receives != receives]
+        if not receives:
+            for address in new:
+                with self._alone(address):
+                    self._served[address].leave()
+            return
+        for address in self._served.keys() - new:
+            with self._alone(address):
+                self._served[address].announce()  # a node may have missed the announcement
+        for address, connections in zip(new, await self._find_connections(new), strict=True):
+            with self._alone(address):
+                self._served[address].receive(connections)
+        if new or gone:
+            self._host.send(Director(list(wanted)))
+            logger.info("this node receives for %s", ", ".join(wanted))
+
+    async def _settle_stranded(self) -> None:
+        """Reset the connections of dead nodes, unless their process has just left such a node."""
+        for address, served in self._served.items():
+            if served.receives and (some := served.list_stranded(self._cluster.state.view.alive)):
+                await served.settle(some, dict(await self._find_connections_to(address)))
+
+    async def _find_connections(
+        self, addresses: Sequence[str]
+    ) -> Sequence[list[tuple[bytes, int]]]:
+        """Return the connections of all nodes at each address, and which node has each."""
+        return await asyncio.gather(*(self._find_connections_to(each) for each in addresses))
+
+    async def _find_connections_to(self, address: str) -> list[tuple[bytes, int]]:
+        nodes = sorted(self._cluster.state.view.alive)
+
+        async def ask(node: int) -> list[tuple[bytes, int]]:
+            try:
+                async with asyncio.timeout(ANSWER_S):
+                    packed = await self._rpc.ask(node, ListConnections(address, nodes))
+            except (SsiError, TimeoutError) as error:
+                logger.warning("node%d does not report its connections: %r", node, error)
+                return []
+            return [(one, node) for one in _split(packed, address)]
+
+        return [one for some in await asyncio.gather(*map(ask, nodes)) for one in some]
+
+    async def _answer_connections(self, request: ListConnections, _: Call) -> bytes:
+        address = parse_cluster_address(request.address)
+        try:
+            with contextlib.closing(Sockets()) as sockets:
+                connections = sockets.list_connections(address)
+        except OSError as error:
+            raise SsiError(f"the kernel does not list its sockets: {error}") from error
+        # Until a process resumes here, its connections still belong to the source.
+        expected = self._connections.list_expected(request.living)
+        connections = [one for one in connections if one not in expected]
+        if len(connections) > MOST:
+            logger.warning(
+                "the new director hears of %d of %d connections to %s; the others will end",
+                MOST, len(connections), address,
+            )  # fmt: skip
+        return b"".join(connections[:MOST])
+
+    async def _answer_route(self, request: RouteAtDirector, _: Call) -> None:
+        if request.connections and not self._served:
+            raise SsiError("this kernel has no IPVS")
+        async with self._routing:
+            for address, served in self._served.items():
+                connections = [one for one in request.connections if one.own == address]
+                await served.route(connections, request.node)
+            if request.node not in self._cluster.state.view.alive:
+                await self._settle_stranded()
+
+    async def _answer_listens(self, request: MovePorts, _: Call) -> None:
+        known = self._find_listeners()
+        # A UDP socket may be only a client.
+        servers = {port for port in request.ports if port.protocol is Protocol.TCP or port in known}
+        await self._wait_listening(servers, request.node, request.former)
+        async with self._routing:
+            self._balance(self._cluster.state)
+        # Nothing else tells a datagram's sender that the server has moved.
+        moved = {port.number for port in request.ports if port.protocol is Protocol.UDP}
+        for served in [*self._served.values()] if moved else ():
+            await served.route_datagrams(moved, request.former, request.node)
+
+    def _find_listeners(self) -> dict[Port, set[int]]:
+        """Return the nodes that listen at any of the addresses, by ports."""
+        found: dict[Port, set[int]] = {}
+        state = self._cluster.state
+        for address in self._served:
+            for port, nodes in state.listeners.find_nodes(state.view, address).items():
+                found.setdefault(port, set()).update(nodes)
+        return found
+
+    async def _wait_listening(self, ports: Set[Port], node: int, former: int) -> None:
+        """Wait until the state shows listeners on these ports on `node`, and none on `former`."""
+
+        def is_known() -> bool:
+            found = self._find_listeners()
+            nodes = [found.get(port, set()) for port in ports]
+            return all(node in its and former not in its for its in nodes)
+
+        await wait_at_most(LISTENS_S, self._cluster.changes.wait_for(is_known))
+
+    def _balance(self, state: State) -> None:
+        """Have the kernel's table be as programs listen now."""
+        loads, living = self._list_loads(), frozenset(state.view.alive)
+        for address, servers in state.addresses.find_all(self._initial).items():
+            if address not in self._served:
+                continue
+            wanted = {
+                port: {node for node in nodes if node in servers or not servers}
+                for port, nodes in state.listeners.find_nodes(state.view, address).items()
+            }
+            with self._alone(address):
+                self._served[address].balance(wanted, living, loads)

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The feed: the events and samples that ssid writes to a monitor, an object of JSON a line.
+
+Any node serves the feed of the whole cluster. No node takes samples while no monitor reads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Sequence
+
+from ssi.common import wire
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.samples import EVERY_S, Process, Usage
+from ssi.common.wire import Message, Record
+from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Call, Ics, Request
+from ssi.node.cluster.state.timeline import RecordMove, Timeline
+from ssi.node.cluster.state.view import View
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.services.feed.sampler import Sampler
+from ssi.node.userland import local
+from ssi.node.userland.local import LocalServer, Output
+
+SILENT_S = 2.0
+"""A sample goes without a node that takes longer to answer."""
+
+AT_ONCE = 30
+"""Processes in one message between nodes."""
+
+
+class Figures(Record):
+    """Processes, and in the answer a Usage, which ssid passes on to the monitor unread."""
+
+    processes: Sequence[object]
+    usage: object | None = None
+
+
+class TakeSample(Request[Figures], kind="sample"):
+    """Return the receiver's figures; further processes come as parts."""
+
+
+class Feed:
+    """The applet api-feed, and this node's answers to the feeds of other nodes."""
+
+    def __init__(self, interface: str, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
+        self._cluster = cluster
+        self._ics = ics
+        self._space = space
+        self._sampler = Sampler(cluster.node, interface)
+        self._sampling: asyncio.Task[tuple[Usage, list[Process]]] | None = None
+        self._readers: set[int] = set()
+        """The processes that read a feed here; samples omit these processes."""
+        ics.serve(TakeSample.answered_by(self._answer_sample))
+        space.locator.on_arrival.append(self._note_move)
+
+    def register(self, server: LocalServer) -> None:
+        """Have `server` answer by this applet."""
+        server.serve("api-feed", self._run)
+
+    def _note_move(self, pid: int, former: int) -> None:
+        name = "a process"
+        with contextlib.suppress(OSError):  # the process has ended already
+            name = read_record(f"/proc/{pid}/comm").strip()
+        self._cluster.propose(RecordMove(pid, name, former, self._cluster.node, time.time()))
+
+    async def _run(self, request: local.Request, output: Output) -> int:
+        """Write a line after each event, and each EVERY_S, until the reader goes."""
+        if request.argv[1:] not in {("events",), ("samples",)}:
+            raise UsageError("api-feed events|samples")
+        seen = 0
+        self._readers.add(request.pid)
+        try:
+            while True:
+                state = await self._cluster.wait_known()
+                events = [event for event in state.timeline.events if event.number > seen]
+                seen = events[-1].number if events else seen
+                line: Message = {"life": state.view.life, "events": events}
+                if request.argv[1] == "samples":
+                    line["sample"] = await self._collect(state.view)
+                await output.write(wire.encode(line))
+                await self._wait_news(state.timeline)
+        finally:
+            self._readers.discard(request.pid)
+
+    async def _wait_news(self, known: Timeline) -> None:
+        news = self._cluster.changes.wait_for(lambda: self._cluster.state.timeline is not known)
+        await wait_at_most(EVERY_S, news)
+
+    async def _collect(self, view: View) -> Message:
+        """Return a Sample; only the monitor checks the nodes' figures."""
+        nodes = sorted(view.nodes)
+        answers = await asyncio.gather(*map(self._ask, nodes))
+        return {
+            "view": view.number, "init_node": view.init_node or 0,
+            "nodes": [
+                {"node": node, "state": view.state_of(node), "usage": usage}
+                for node, (usage, _) in zip(nodes, answers, strict=True)
+            ],
+            "processes": [process for _, processes in answers for process in processes],
+        }  # fmt: skip
+
+    async def _ask(self, node: int) -> tuple[object, list[object]]:
+        processes: list[object] = []
+        try:
+            async with asyncio.timeout(SILENT_S), self._ics.call(node, TakeSample()) as stream:
+                while part := await stream.receive(Figures):
+                    processes += part.processes
+                answer = await stream.answer()
+            return answer.usage, [*processes, *answer.processes]
+        except (SsiError, TimeoutError):
+            return None, []  # monitors show the node as down, or as silent
+
+    async def _answer_sample(self, _: TakeSample, call: Call) -> Figures:
+        # One thread at most, however long the root stands still.
+        if self._sampling is None or self._sampling.done():
+            locator = self._space.locator
+            hidden = locator.hidden | locator.arriving | self._readers | {self._space.launcher.pid}
+            work = asyncio.to_thread(
+                self._sampler.sample, hidden, self._space.pinning.list_pinned()
+            )
+            self._sampling = asyncio.create_task(work)
+        usage, processes = await asyncio.shield(self._sampling)
+        for start in range(AT_ONCE, len(processes), AT_ONCE):
+            await call.send(Figures(processes[start : start + AT_ONCE]))
+        return Figures(processes[:AT_ONCE], usage)

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Reads /etc/inittab.ssi of the shared root."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.common.textfile import decode_text
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.init import SetEntries
+from ssi.node.cluster.state.inittab import CONSOLE, Inittab, parse_inittab
+from ssi.node.services.init.installed import propose_services
+from ssi.node.services.init.scripts import list_known
+from ssi.node.userland.root import SYSROOT
+
+logger = logging.getLogger(__name__)
+
+FILE = "etc/inittab.ssi"
+LIMIT = 64 * 1024
+"""Bytes: the file's entries must fit one message of corosync."""
+
+TIMEOUT_S = 30.0
+AGAIN_S = 5.0
+
+
+def _read(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(LIMIT + 1)
+
+
+async def read_inittab(root: Path = SYSROOT) -> Inittab:
+    """Return the file's entries; without the file, a login on each console. Raises SsiError."""
+    try:
+        # In a thread: while locks are recovered, the root lets its readers wait.
+        async with asyncio.timeout(TIMEOUT_S):
+            data = await asyncio.to_thread(_read, root / FILE)
+            known = await asyncio.to_thread(list_known, root)
+    except FileNotFoundError:
+        return parse_inittab(CONSOLE)
+    except TimeoutError as error:
+        raise SsiError(f"/{FILE}: the root does not answer") from error
+    except OSError as error:
+        raise SsiError(f"/{FILE}: {error.strerror}") from error
+    if len(data) > LIMIT:
+        raise SsiError(f"/{FILE} is larger than {LIMIT >> 10} KiB")
+    return parse_inittab(decode_text(data), known)
+
+
+def propose_inittab(cluster: Cluster, inittab: Inittab) -> None:
+    """Have the cluster's init go by `inittab` from now on."""
+    cluster.propose(SetEntries(inittab.entries, inittab.default_level))
+
+
+async def begin(cluster: Cluster) -> None:
+    """Read the file for the first time if this is the init node; return when a node has read it.
+
+    The next init node keeps these entries, even if a user edits the file meanwhile.
+    """
+
+    def ours() -> bool:
+        state = cluster.state
+        return bool(state.init.level) or state.view.init_node == cluster.node
+
+    while True:
+        await cluster.changes.wait_for(ours)
+        if cluster.state.init.level:
+            return
+        try:
+            inittab = await read_inittab()
+            await propose_services(cluster)
+        except SsiError as error:
+            logger.error("%s", error)
+            await asyncio.sleep(AGAIN_S)
+            continue
+        for fault in inittab.faults:
+            logger.warning("/%s: %s", FILE, fault)
+        propose_inittab(cluster, inittab)
+        await cluster.changes.wait()

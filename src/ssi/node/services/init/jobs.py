@@ -1,0 +1,157 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Init's jobs: the launcher runs them on the node's console, and the next ssid finds them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import functools
+import io
+import logging
+import os
+import signal
+from collections.abc import Mapping, Sequence
+
+from ssi.node.base.libc import LIBC
+from ssi.node.base.marks import Mark, make_limits
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.waiting import by_own_thread, wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.inittab import Entry
+from ssi.node.userland.launcher import Launcher, Program
+from ssi.node.userland.root import SYSROOT
+
+logger = logging.getLogger(__name__)
+
+TERM_S = 5.0
+"""From SIGTERM to SIGKILL, as with sysvinit."""
+
+LIMIT_S = 300.0
+AGAIN_S = 1.0
+CONSOLE = "/dev/console"
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+def _open_device(path: str, flags: int) -> int:
+    return os.open(path, flags & ~(os.O_CREAT | os.O_TRUNC) | os.O_NOCTTY)
+
+
+def _open_standard(root: str) -> tuple[io.FileIO, io.FileIO]:
+    """Return a job's input and output below `root`: nothing to read, and the console."""
+    try:
+        console = io.FileIO(root + CONSOLE, "w", opener=_open_device)
+    except OSError as error:
+        logger.warning("%s: %s", CONSOLE, error)
+        console = io.FileIO(root + os.devnull, "w", opener=_open_device)
+    return io.FileIO(root + os.devnull), console
+
+
+def _sync_root() -> None:
+    with closing_fd(os.open(SYSROOT, os.O_RDONLY | os.O_CLOEXEC)) as fd:
+        LIBC.syncfs(fd)
+
+
+class Jobs:
+    """The jobs of this node. One task at a time may run or stop one key."""
+
+    def __init__(self, cluster: Cluster, launcher: Launcher, console: str) -> None:
+        self._cluster = cluster
+        self._launcher = launcher
+        self._console = console
+
+    async def wait_known(self) -> None:
+        """Wait until the launcher has reported its jobs."""
+        await self._launcher.wait_connected()
+
+    def find(self) -> set[str]:
+        """Return the keys of the jobs that run, or have ended and are not forgotten."""
+        return self._launcher.keys
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The environment of the jobs that the cluster's init starts."""
+        init = self._cluster.state.init
+        return {
+            "PATH": PATH, "LANG": "C.UTF-8", "HOME": "/", "TERM": "linux",
+            "CONSOLE": f"/dev/{self._console}", "RUNLEVEL": init.level,
+            "PREVLEVEL": init.previous or "N", "INIT_VERSION": "ssi",
+            "SSI_NODE": str(self._cluster.node),
+        }  # fmt: skip
+
+    async def run_entry(self, key: str, entry: Entry, mark: Mark | None = None) -> int:
+        """Run the command of a line of inittab.ssi, as `run` does."""
+        # As in inittab: the command is a line for the shell, which execs the program.
+        argv = ["/bin/sh", "-c", f"exec {entry.command}"]
+        return await self.run(key, argv, self.environment, mark)
+
+    async def run(
+        self, key: str, argv: Sequence[str], environment: Mapping[str, str],
+        mark: Mark | None = None,
+    ) -> int:  # fmt: skip
+        """Run `argv` to its end, or the job of that key that runs or has ended; return its status.
+
+        Cancellation leaves the job alone.
+        """
+        pid = await self._start(key, Program(argv, environment), mark)
+        status = os.waitstatus_to_exitcode(await self._launcher.wait(key))
+        if key not in self._launcher.keys:
+            # The launcher was killed, and the job may be alive; the job must not run twice.
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, signal.SIGKILL)
+        # The job's writes must be on disk before another node learns that the job has run.
+        await asyncio.to_thread(_sync_root)
+        return status if status >= 0 else 128 - status
+
+    async def run_script(
+        self, key: str, argv: Sequence[str], environment: Mapping[str, str], what: str
+    ) -> None:
+        """Run a script that other work waits for; stop the script after LIMIT_S.
+
+        `what` names the script in the log, which also gets a status other than 0.
+        """
+        try:
+            async with asyncio.timeout(LIMIT_S):
+                status = await self.run(key, argv, environment)
+        except TimeoutError:
+            logger.warning("%s takes over %.0f s: ended", what, LIMIT_S)
+            await self.stop(key)
+            return
+        if status:
+            logger.warning("%s ended with status %d", what, status)
+
+    async def _start(self, key: str, program: Program, mark: Mark | None) -> int:
+        while True:
+            await self._launcher.wait_connected()
+            try:
+                if mark:
+                    limits = make_limits(self._launcher.pid, mark)
+                    program = dataclasses.replace(program, limits=limits)
+                # A process that has files of the ramdisk's mounts cannot move.
+                root = f"/proc/{self._launcher.pid}/root"
+                null, console = await by_own_thread(functools.partial(_open_standard, root))
+                with null, console:
+                    standard = [null.fileno(), console.fileno(), console.fileno()]
+                    return await self._launcher.start(key, program, standard)
+            except OSError as error:  # no memory, too many processes: a temporary error
+                logger.warning("job %s: %s", key, error)
+                await asyncio.sleep(AGAIN_S)
+
+    async def stop(self, key: str) -> None:
+        """Stop the job under `key`: SIGTERM, then SIGKILL; return when the job is gone."""
+        self._signal(key, signal.SIGTERM)
+        self._signal(key, signal.SIGCONT)
+        if not await wait_at_most(TERM_S, self._launcher.wait(key)):
+            logger.warning("job %s does not end: killed", key)
+            self._signal(key, signal.SIGKILL)
+            await self._launcher.wait(key)
+
+    def forget(self, key: str) -> None:
+        """Forget a job that has ended: the key may be used again."""
+        self._launcher.forget(key)
+
+    def _signal(self, key: str, number: int) -> None:
+        # Each job is a session and a group of its own.
+        if pid := self._launcher.pid_of(key):
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, number)

@@ -1,0 +1,121 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which of the cluster's entries a node runs now, from the replicated state alone."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import re
+
+from ssi.node.base.marks import number_lineage
+from ssi.node.cluster.state.init import Mark, Phase
+from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
+from ssi.node.cluster.state.services import ACTION, place_services
+from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import NodeState
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Task:
+    """An entry to be run. `key` stays the same as long as the entry need not be run again."""
+
+    key: str
+    entry: Entry
+    mark: Mark
+
+    @property
+    def respawns(self) -> bool:
+        """Whether init restarts the entry when it ends."""
+        return self.entry.action == "respawn"
+
+    @property
+    def is_service(self) -> bool:
+        """Whether the distribution's script starts and stops the entry."""
+        return self.entry.action == ACTION
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether the processes that a former node has left must end before the entry starts.
+
+        An entry for all nodes has no former node, and a getty's descendants are its users'.
+        """
+        entry = self.entry
+        is_login = not self.is_service and re.match(r"\S*getty\s", entry.command)
+        return entry.where != "all" and entry.action != "shutdown" and not is_login
+
+
+def lineage_of(entry_id: str) -> int:
+    """Return the number of the lineage of an entry's processes."""
+    return number_lineage("entry", entry_id)
+
+
+def _in_order(state: State) -> list[Entry]:
+    """Return the entries in the order in which they run, without entries of other runlevels."""
+    init = state.init
+    if init.shutdown and init.shutdown.phase is not Phase.PLANNED:
+        stopping = init.shutdown.phase is Phase.STOPPING
+        return [entry for entry in init.entries if stopping and entry.action == "shutdown"]
+    first = [entry for entry in init.entries if entry.action == "sysinit"]
+    boot = [e for e in init.entries if e.action in BEFORE and e.action != "sysinit"]
+    level = [e for e in init.entries if e.action in IN_LEVEL and e.is_in(init.level)]
+    services = place_services(init.entries, state.services.installed)
+    return first + boot + level + [entry for entry in services if entry.is_in(init.level)]
+
+
+def _is_waited_for(entry: Entry) -> bool:
+    return entry.action in (*WAITED, "shutdown")
+
+
+def _make_task(state: State, entry: Entry, node: int) -> Task:
+    mark = state.init.mark_for(entry, node, state.view.boot_of(node))
+    if entry.action == ACTION:
+        return Task(entry.id, entry, mark)
+    digest = hashlib.sha256(entry.command.encode()).hexdigest()[:8]
+    # An entry that lasts through a change of runlevel keeps its key.
+    turn = "" if entry.action in (*BEFORE, "respawn") else f"{state.init.turn}."
+    return Task(f"{entry.id}.{turn}{digest}", entry, mark)
+
+
+def list_tasks(state: State, node: int) -> tuple[Task, ...]:
+    """Return the tasks that `node` runs now. A task that init waits for comes last."""
+    if state.view.state_of(node) is not NodeState.UP or not state.init.level:
+        return ()
+    tasks = []
+    for entry in _in_order(state):
+        ours = entry.is_for(node, state.view.init_node)
+        task = _make_task(state, entry, node)
+        if task.mark in state.init.done:
+            continue
+        if ours:
+            tasks.append(task)
+        # Every node waits for an entry that runs once in the cluster.
+        if _is_waited_for(entry) and (ours or entry.is_of_cluster):
+            break
+    return tuple(tasks)
+
+
+def list_lasting(state: State, node: int) -> frozenset[str]:
+    """Return the keys of jobs that keep running on `node` while init waits for another entry."""
+    if state.view.state_of(node) is not NodeState.UP:
+        return frozenset()
+    tasks = [
+        _make_task(state, entry, node)
+        for entry in _in_order(state)
+        if entry.is_for(node, state.view.init_node)
+    ]
+    return frozenset(task.key for task in tasks if task.respawns or task.is_service)
+
+
+def is_through(state: State, *, actions: tuple[str, ...]) -> bool:
+    """Return whether all waited-for entries with one of `actions` have run on all their nodes.
+
+    Only members count.
+    """
+    view = state.view
+    return all(
+        state.init.mark_for(entry, node, view.boot_of(node)) in state.init.done
+        for entry in state.init.entries
+        if entry.action in actions and _is_waited_for(entry)
+        for node in view.members
+        if entry.is_for(node, view.init_node)
+    )

@@ -1,0 +1,207 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""How the cluster goes down: warnings, services, every node's leave; each step on all members.
+
+The init node takes each step by an operation on the replicated state; if the init node dies, the
+next init node continues from there. The host (`ssi stop`) asks for the same steps. Without a quorum
+the nodes cannot agree on a state, and each node that the host asks leaves by itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable
+
+from ssi.common.addresses import node_name
+from ssi.common.hostmessages import LeaveCluster, PhaseReached
+from ssi.node.base.hostline import HostLine
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.init import How, Phase, SetPhase, SetShutdown, Shutdown
+from ssi.node.cluster.state.services import are_held
+from ssi.node.cluster.state.view import NodeState
+from ssi.node.services.init.executor import Executor
+from ssi.node.services.init.plan import is_through
+from ssi.node.userland.wall import wall
+
+logger = logging.getLogger(__name__)
+
+WARNINGS_S = (15 * 60, 10 * 60, 5 * 60, 2 * 60, 60, 0)
+"""ssid warns all users this long before a shutdown, and when the shutdown is planned."""
+
+STOPPING_S = 60.0
+"""The time limit for entries with the action shutdown."""
+
+AGREE_S = 5.0
+"""A shutdown that the host has asked for begins within this time, or each node leaves by itself."""
+
+VERBS = {"poweroff": "power-off", "halt": "halt", "reboot": "reboot"}
+
+Leave = Callable[[str], Awaitable[None]]
+"""Called with one of How."""
+
+
+def next_warning(planned_s: float, now_s: float) -> float:
+    """Return when to warn next, a Unix time; `planned_s` itself is the last."""
+    return min(planned_s - before for before in WARNINGS_S if planned_s - before > now_s)
+
+
+def describe(shutdown: Shutdown, now_s: float) -> str:
+    """Return the warning that all users get."""
+    left_s = shutdown.time - now_s
+    when = "NOW" if left_s < 1 else (
+        f"in {left_s / 60:.0f} minutes" if left_s >= 90 else f"in {left_s:.0f} seconds"
+    )  # fmt: skip
+    text = f"\n{shutdown.text}" if shutdown.text else ""
+    return f"The cluster is going down for {VERBS[shutdown.how]} {when}!{text}"
+
+
+class ShutdownDriver:
+    """Takes this node's part in a shutdown, its own or the cluster's."""
+
+    def __init__(self, cluster: Cluster, executor: Executor, host: HostLine, leave: Leave) -> None:
+        self._cluster = cluster
+        self._executor = executor
+        self._host = host
+        self._leave = leave
+        self._asked = asyncio.Event()
+        host.on(LeaveCluster, lambda _: self._asked.set())
+
+    async def run(self) -> None:
+        """Wait until this node has to leave; return when the node has left."""
+        async with asyncio.TaskGroup() as group:
+            following = [
+                group.create_task(self._follow()), group.create_task(self._obey()),
+                group.create_task(self._warn()),
+            ]  # fmt: skip
+            await asyncio.wait(following[:2], return_when=asyncio.FIRST_COMPLETED)
+            for task in following:
+                task.cancel()
+        shutdown = self._shutdown
+        of_all = shutdown is not None and shutdown.phase is Phase.LEAVING
+        await self._leave(shutdown.how if shutdown and of_all else "poweroff")
+
+    # -- following the replicated state ------------------------------------------------------------
+
+    @property
+    def _shutdown(self) -> Shutdown | None:
+        return self._cluster.state.init.shutdown
+
+    @property
+    def _phase(self) -> Phase | None:
+        return self._shutdown.phase if self._shutdown else None
+
+    @property
+    def _state(self) -> NodeState:
+        return self._cluster.state.view.state_of(self._cluster.node)
+
+    def _leaves(self) -> bool:
+        """Whether the replicated state says that this node leaves now."""
+        return self._state is NodeState.GOINGDOWN or self._phase is Phase.LEAVING
+
+    async def _follow(self) -> None:
+        """Take the steps that are the init node's to take; return when this node is to leave."""
+        changes = self._cluster.changes
+        while not self._leaves():
+            shutdown = self._shutdown
+            if self._state is NodeState.SHUTDOWN:
+                await self._shut_down_alone()
+            elif shutdown is None or self._cluster.state.view.init_node != self._cluster.node:
+                await changes.wait()
+            elif shutdown.phase is Phase.PLANNED:
+                if await self._wait_time(shutdown):
+                    await self._enter_phase(Phase.STOPPING)
+            else:
+                self._host.send(PhaseReached("stopping"))
+                await self._wait_stopped(self._have_all_stopped)
+                await self._enter_phase(Phase.LEAVING)
+
+    async def _wait_time(self, shutdown: Shutdown) -> bool:
+        """Wait until `shutdown` is due; False if the shutdown was cancelled or changed."""
+        changed = self._cluster.changes.wait_for(lambda: self._shutdown != shutdown)
+        return not await wait_at_most(max(0.0, shutdown.time - time.time()), changed)
+
+    async def _enter_phase(self, phase: Phase) -> None:
+        self._cluster.propose(SetPhase(phase))
+        await self._cluster.changes.wait_for(lambda: self._phase in {phase, Phase.LEAVING, None})
+
+    async def _shut_down_alone(self) -> None:
+        """This node alone is shut down: its services end first; until then there is a way back."""
+        await self._wait_stopped(
+            lambda: self._state is not NodeState.SHUTDOWN or self._executor.idle
+        )
+        if self._state is NodeState.SHUTDOWN:
+            node = self._cluster.node
+            self._cluster.set_state(node, NodeState.GOINGDOWN, "the node's services have ended")
+            await self._cluster.changes.wait_for(lambda: self._state is not NodeState.SHUTDOWN)
+
+    def _have_all_stopped(self) -> bool:
+        """Whether services have ended on all nodes, and entries for a shutdown have run."""
+        state = self._cluster.state
+        if self._phase is not Phase.STOPPING:
+            return True
+        return (
+            self._executor.idle
+            and not are_held(state.services, state.view)
+            and is_through(state, actions=("shutdown",))
+        )
+
+    async def _wait_stopped(self, stopped: Callable[[], bool]) -> None:
+        try:
+            async with asyncio.timeout(STOPPING_S):
+                while not stopped():
+                    await _wait_either(self._cluster.changes.wait(), self._executor.changes.wait())
+        except TimeoutError:
+            logger.warning("services or entries for the shutdown take over %.0f s", STOPPING_S)
+
+    # -- following the host ------------------------------------------------------------------------
+
+    async def _obey(self) -> None:
+        """Carry out the host's stop request; return when this node has to leave by itself."""
+        await self._asked.wait()
+        if self._phase in {None, Phase.PLANNED}:
+            shutdown = Shutdown(How.POWEROFF, time.time(), "the host", "", Phase.STOPPING)
+            self._cluster.propose(SetShutdown(shutdown))
+        changes = self._cluster.changes
+        agreed = changes.wait_for(lambda: self._phase in {Phase.STOPPING, Phase.LEAVING})
+        if not await wait_at_most(AGREE_S, agreed):
+            logger.warning("nothing is agreed on in %.0f s: this node leaves by itself", AGREE_S)
+        elif not await wait_at_most(STOPPING_S + AGREE_S, changes.wait_for(self._leaves)):
+            logger.warning("the other nodes do not go on: this node leaves by itself")
+
+    # -- warnings --------------------------------------------------------------------------------
+
+    async def _warn(self) -> None:
+        """Warn this node's users of a shutdown."""
+        while True:
+            await self._cluster.changes.wait_for(lambda: self._shutdown is not None)
+            shutdown = self._shutdown
+            if shutdown is not None:
+                await self._warn_of(shutdown)
+                if self._shutdown is None:
+                    self._wall("The shutdown is cancelled.")
+
+    async def _warn_of(self, shutdown: Shutdown) -> None:
+        def is_same() -> bool:
+            now = self._shutdown
+            return now is not None and (now.time, now.by) == (shutdown.time, shutdown.by)
+
+        while is_same():
+            now_s = time.time()
+            self._wall(describe(shutdown, now_s))
+            until_s = next_warning(shutdown.time, now_s) if shutdown.time > now_s else None
+            changed = self._cluster.changes.wait_for(lambda: not is_same())
+            await wait_at_most(until_s and until_s - now_s, changed)
+
+    def _wall(self, text: str) -> None:
+        wall(node_name(self._cluster.node), text)
+
+
+async def _wait_either(*waits: Awaitable[None]) -> None:
+    tasks = [asyncio.ensure_future(wait) for wait in waits]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()

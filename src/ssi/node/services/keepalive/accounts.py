@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Users and groups of the root: ssid's own C library knows only the ramdisk's accounts."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.base.smallfiles import read_text
+from ssi.node.userland.root import SYSROOT
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Account:
+    """The account under which a program runs."""
+
+    user: str
+    uid: int
+    gid: int
+    groups: tuple[int, ...]
+    home: str
+
+
+def _list_lines(path: Path, least: int) -> Iterator[list[str]]:
+    for line in read_text(path).split("\n"):
+        fields = line.split(":")
+        if len(fields) >= least and fields[2].isdigit():
+            yield fields
+
+
+def find_account(user: str, group: str = "", root: Path = SYSROOT) -> Account:
+    """Return the account of `user`, with `group` or the primary group; raises SsiError, OSError.
+
+    `user` and `group` may be numbers.
+    """
+    groups = list(_list_lines(root / "etc/group", 4))
+    found = next(
+        (
+            fields
+            for fields in _list_lines(root / "etc/passwd", 7)
+            if user in {fields[0], fields[2]}
+        ),
+        None,
+    )
+    if found is None:
+        raise SsiError(f"there is no user {user!r}", hint="/etc/passwd lists the users")
+    name, uid, gid, home = found[0], int(found[2]), int(found[3]), found[5]
+    if group:
+        named = [int(fields[2]) for fields in groups if group in {fields[0], fields[2]}]
+        if not named:
+            raise SsiError(f"there is no group {group!r}", hint="/etc/group lists the groups")
+        gid = named[0]
+    more = {int(fields[2]) for fields in groups if name in fields[3].split(",")}
+    return Account(name, uid, gid, tuple(sorted({gid, *more})), home)

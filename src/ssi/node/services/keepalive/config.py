@@ -1,0 +1,166 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The files by which an administrator registers a program, or a group of them.
+
+Lines are ``key = value``; a line that begins with # is a comment. A program's file has ``path``. A
+group's file has ``name``, and a ``member`` for each program: the name of the program's file, and
+maybe ``critical``.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import shlex
+import signal
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.textfile import split_lines
+from ssi.node.cluster.state.program import MAX_S, Program
+
+LOGS = "/var/log/keepalive"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Member:
+    """A program of a group."""
+
+    file: str
+    critical: bool
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Group:
+    """A group's file."""
+
+    name: str
+    members: tuple[Member, ...]
+
+
+def _parse_seconds(text: str) -> float:
+    if not re.fullmatch(r"\d{1,7}(\.\d{1,3})?", text):
+        raise UsageError(f"{text!r} are no seconds")
+    return float(text)
+
+
+def _parse_count(text: str) -> int:
+    if not re.fullmatch(r"\d{1,7}", text) or not 1 <= int(text) < MAX_S:
+        raise UsageError(f"{text!r} is no number from 1 on")
+    return int(text)
+
+
+def _parse_path(text: str) -> str:
+    if not text.startswith("/") or text.endswith("/"):
+        raise UsageError(f"{text!r} is no full path")
+    return text
+
+
+def _parse_args(text: str) -> tuple[str, ...]:
+    try:
+        return tuple(shlex.split(text))
+    except ValueError as error:
+        raise UsageError(f"a quote in {text!r:.80} does not end") from error
+
+
+def _parse_signal(text: str) -> int:
+    name = text.upper().removeprefix("SIG")
+    if found := signal.Signals.__members__.get(f"SIG{name}"):
+        return int(found)
+    raise UsageError(f"{text!r} is no signal", hint="TERM, INT, QUIT, ...")
+
+
+def _parse_name(text: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,39}", text):
+        raise UsageError(f"{text!r} is no name", hint="letters, digits, and _ . - inside")
+    return text
+
+
+_FIELDS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
+    "path": ("path", _parse_path),
+    "args": ("args", _parse_args),
+    "user": ("user", _parse_name),
+    "group": ("as_group", _parse_name),
+    "probation_period": ("probation_s", _parse_seconds),
+    "error_limit": ("max_errors", _parse_count),
+    "term_wait": ("term_wait_s", _parse_seconds),
+    "term_signal": ("term_signal", _parse_signal),
+    "respawn_time": ("respawn_s", _parse_seconds),
+    "log": ("log", _parse_path),
+}
+"""By the key in the file: the field of Program, and its parser."""
+
+KEYS = tuple(_FIELDS)
+
+
+def _check_plain(value: str) -> None:
+    """Refuse the forms that a shell would take for a continued line or for a comment."""
+    if (len(value) - len(value.rstrip("\\"))) % 2:
+        raise UsageError("a line cannot be continued with \\", hint="write it as one line")
+    unquoted = re.sub(r"""\\.|'[^']*'|"(\\.|[^"\\])*\"""", "_", value)
+    if re.search(r"(^|\s)#+(\s|$)", unquoted):
+        raise UsageError(
+            "a comment cannot follow a value",
+            hint="give the comment a line of its own; '#' in quotes is an argument",
+        )
+
+
+def parse_config(text: str, check: Callable[[str, str], None] = lambda *_: None) -> Program | Group:
+    """Return the program or group in a file; the program has no name yet. Raises UsageError.
+
+    `check` gets each key and its value, and raises SsiError if the value names nothing.
+    """
+    values: dict[str, Any] = {}
+    members = []
+    for number, line in enumerate(split_lines(text), 1):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        key, equals, value = (part.strip() for part in line.partition("="))
+        try:
+            if not equals:
+                raise UsageError("the line does not have the form key = value")
+            _check_plain(value)
+            if key == "member":
+                members.append(_parse_member(value))
+                check(key, members[-1].file)
+                continue
+            field, parse = ("name", _parse_name) if key == "name" else _FIELDS.get(key, ("", str))
+            if not field:
+                raise UsageError(f"there is no key {key!r:.40}", hint=", ".join(KEYS))
+            if field in values:
+                raise UsageError(f"{key} is there twice")
+            values[field] = parse(value)
+            check(key, value)
+        except SsiError as error:
+            raise type(error)(f"line {number}: {error}", hint=error.hint) from None
+    if members or "name" in values:
+        return _make_group(values, tuple(members))
+    return _make_program(values)
+
+
+def _parse_member(value: str) -> Member:
+    match _parse_args(value):
+        case (file,):
+            return Member(file, critical=False)
+        case (file, "critical"):
+            return Member(file, critical=True)
+    raise UsageError(f"{value!r:.80} is no member", hint="member = FILE [critical]")
+
+
+def _make_group(values: Mapping[str, Any], members: tuple[Member, ...]) -> Group:
+    if values.keys() != {"name"}:
+        raise UsageError(
+            "a group has a name and members, and nothing else", hint="a program's file has no name"
+        )
+    if not members:
+        raise UsageError("the group has no member")
+    return Group(values["name"], members)
+
+
+def _make_program(values: dict[str, Any]) -> Program:
+    if "path" not in values:
+        raise UsageError("the file names no program", hint="path = /usr/sbin/...")
+    program = Program("", **values)
+    if program.log:
+        return program
+    return dataclasses.replace(program, log=f"{LOGS}/{program.path.rpartition('/')[2]}.log")

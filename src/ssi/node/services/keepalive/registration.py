@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""From the options and the files of `spawndaemon -r` to programs and their slots."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import dataclasses
+import functools
+import os
+import posixpath
+import re
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.nodes import fold_nodes, parse_node, parse_nodes
+from ssi.common.textfile import decode_text
+from ssi.node.base.smallfiles import read_bytes
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.cluster.state.keepalive import Keepalive
+from ssi.node.cluster.state.program import EVERYWHERE, MAX_TEXT, NEVER, Policy, Program, Spread
+from ssi.node.cluster.state.slots import MAX_SLOTS, Slot, SlotState
+from ssi.node.cluster.state.view import View
+from ssi.node.services.keepalive.accounts import find_account
+from ssi.node.services.keepalive.config import Group, parse_config
+from ssi.node.userland.local import Request
+
+TIMEOUT_S = 10.0
+
+
+async def read_programs(
+    request: Request, file: str, options: argparse.Namespace
+) -> tuple[Program, ...]:
+    """Return the programs in the caller's `file`, with `options` applied; raises SsiError."""
+    changes = _parse_options(options)
+
+    def read() -> tuple[Program, ...]:
+        # Use the caller's root directory, which differs from ssid's.
+        root = Path(f"/proc/{request.pid}/root")
+        programs = _read_file(root, posixpath.join(request.cwd, file), options)
+        for program in programs:
+            _check_size(program)
+        return tuple(dataclasses.replace(program, **changes) for program in programs)
+
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            return await by_own_thread(read)
+    except TimeoutError as error:
+        raise SsiError(f"{file}: the root does not answer") from error
+
+
+def _check_value(root: Path, file: str, key: str, value: str) -> None:
+    """Raise SsiError if a value in `file` names nothing."""
+    path = root / posixpath.join(posixpath.dirname(file), value).lstrip("/")
+    match key:
+        case "path" if path.is_dir() or not os.access(path, os.X_OK):
+            raise SsiError(f"{value}: there is no such program")
+        case "member" if not path.exists():
+            raise SsiError(f"{value}: No such file or directory")
+        case "log" if path.is_dir():
+            raise SsiError(f"{value} is a directory")
+        case "user":
+            find_account(value, root=root)
+        case "group":
+            find_account("0", value, root)
+
+
+def _read_config(root: Path, path: str) -> Program | Group:
+    try:
+        text = decode_text(read_bytes(root / path.lstrip("/")))
+        return parse_config(text, functools.partial(_check_value, root, path))
+    except OSError as error:
+        raise SsiError(f"{path}: {error.strerror}") from error
+    except SsiError as error:
+        raise type(error)(f"{path}: {error}", hint=error.hint) from None
+
+
+def _read_file(root: Path, path: str, options: argparse.Namespace) -> tuple[Program, ...]:
+    config = _read_config(root, path)
+    if isinstance(config, Program):
+        return (dataclasses.replace(config, name=secrets.token_hex(4)),)
+    if options.n or options.o or options.R or options.c:
+        raise UsageError(f"{path}: -n, -o, -c and -R are for a program, and this is a group")
+    programs = []
+    for member in config.members:
+        file = posixpath.join(posixpath.dirname(path), member.file)
+        program = _read_config(root, file)
+        if not isinstance(program, Program):
+            raise UsageError(f"{file}: a group is no member of a group")
+        programs.append(dataclasses.replace(
+            program, name=secrets.token_hex(4), group=config.name, critical=member.critical
+        ))  # fmt: skip
+    return tuple(programs)
+
+
+def _check_size(program: Program) -> None:
+    if sum(map(len, (program.path, program.log, *program.args))) > MAX_TEXT // 2:
+        raise SsiError(
+            f"{program.path}: path and arguments have over {MAX_TEXT // 2} characters",
+            hint="put the command into a script",
+        )
+
+
+def _parse_options(options: argparse.Namespace) -> dict[str, Any]:
+    """Return the fields of a program that the options set."""
+    if options.U and (
+        options.F or options.B or options.Z or options.i not in {None, "cluster_wide"}
+    ):
+        raise UsageError("-U is for a program that may run anywhere: not with -F, -B, -Z, -i NODES")
+    if options.B and not options.F:
+        raise UsageError("-B names a backup of the node that -F names")
+    policy = Policy.FAVOURED if options.F else Policy.LAST
+    if options.Z:
+        if options.Z not in list(Policy) or (options.Z == Policy.FAVOURED and not options.F):
+            raise UsageError(f"-Z {options.Z}: F_node (with -F), last_node or round_robin")
+        policy = Policy(options.Z)
+    backups = [name for name in options.B or [] if name.upper() != "ALL"]
+    nodes = (
+        EVERYWHERE if options.i in {None, "cluster_wide"} else fold_nodes(parse_nodes(options.i))
+    )
+    spread = (Spread.APART if options.n else Spread.EACH) if options.o else Spread.FREE
+    return {
+        "nodes": nodes, "favoured": parse_node(options.F) if options.F else 0,
+        "backups": () if len(backups) < len(options.B or []) else tuple(map(parse_node, backups)),
+        "policy": policy, "spread": spread, "floats": options.U, **_parse_statuses(options.c or []),
+    }  # fmt: skip
+
+
+def _parse_statuses(args: Sequence[str]) -> dict[str, int]:
+    statuses = {"down": NEVER, "reject": NEVER}
+    for arg in args:
+        found = re.fullmatch(r"(down|reject)=(\d{1,3})", arg)
+        if not found or int(found[2]) > 255:
+            raise UsageError(f"-c {arg}: down=STATUS or reject=STATUS, from 0 to 255")
+        statuses[found[1]] = int(found[2])
+    return statuses
+
+
+class Registration:
+    """Programs that are to be registered together."""
+
+    def __init__(
+        self, programs: Sequence[Program], options: argparse.Namespace, view: View
+    ) -> None:
+        self._programs = programs
+        self._options = options
+        self._view = view
+
+    def check_new(self, now: Keepalive) -> None:
+        """Raise SsiError if one of the programs is registered already."""
+        groups = {program.group for program in now.programs.values()}
+        for program in self._programs:
+            if program.group and program.group in groups:
+                raise SsiError(
+                    f"there is a group {program.group!r}", hint="spawndaemon -g removes the group"
+                )
+            same = [one for one in now.programs.values() if one.path == program.path]
+            if self._options.a:
+                same = [one for one in same if one.args == program.args]
+            if same:
+                raise SsiError(
+                    f"{program.path} is registered already",
+                    hint="-n has several instances run; -a allows for other arguments",
+                )
+
+    def list_slots(self) -> list[Slot]:
+        """Return the slots of programs that are to be started."""
+        text = self._options.n or "1"
+        times = int(text) if re.fullmatch(r"\d{1,3}", text) else 0
+        if not 1 <= times <= MAX_SLOTS:
+            raise UsageError(f"-n {text}: 1 to {MAX_SLOTS} instances")
+        return [Slot(program=program.name) for program in self._programs for _ in range(times)]
+
+    def adopt(self, pid: int, node: int, now: Keepalive) -> list[Slot]:
+        """Return the slot of a process that runs on `node` already."""
+        if self._options.n or self._options.o:
+            raise UsageError("-R registers one process: not with -n or -o")
+        if any(slot.pid == pid and slot.is_held(self._view) for slot in now.slots):
+            raise SsiError(f"process {pid} is registered already")
+        (program,) = self._programs
+        boot = self._view.boot_of(node)
+        return [Slot(0, program.name, SlotState.OK, node=node, boot=boot, pid=pid)]

@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Changes registrations for the commands: a finished change is on all nodes, and on disk."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Sequence
+
+from ssi.common.errors import SsiError, TimedOut
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.keepalive import Clear, Drop, Keepalive, Limit, Register, SetMode
+from ssi.node.cluster.state.operation import Operation
+from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.slots import ENDS, Mode, Slot, SlotState
+from ssi.node.services.keepalive.record import FILE
+
+TIMEOUT_S = 10.0
+ENDS_S = 10.0
+"""The time that a program may take to end, in addition to its term_wait."""
+
+
+STARTS_S = 5.0
+
+
+class NotRegistered(SsiError):
+    """No registration matches."""
+
+    code = "not-registered"
+    exit_status = 1
+
+
+class Registry:
+    """Each change returns when the cluster has made it."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    @property
+    def now(self) -> Keepalive:
+        """The present registrations."""
+        return self._cluster.state.keepalive
+
+    async def wait_read(self) -> Keepalive:
+        """Return the registrations once the file of the root has been read; raises TimedOut."""
+        await self._wait_for(lambda now: bool(now.revision), f"/{FILE} has not been read")
+        return self.now
+
+    async def register(self, programs: Sequence[Program], slots: Sequence[Slot]) -> tuple[int, ...]:
+        """Register programs with an instance for each of `slots`; return their numbers."""
+        now = await self.wait_read()
+        if len(now.slots) + len(slots) > now.most:
+            raise SsiError(
+                f"{len(now.slots)} of {now.most} slots are taken",
+                hint="`spawndaemon -z` sets how many there are, `spawndaemon -d` frees some",
+            )
+        await self._commit(Register(programs, slots))
+        names = {program.name for program in programs}
+        if found := [slot.number for slot in self.now.slots if slot.program in names]:
+            # The user's next command finds the program running, if a node can run the program.
+            with contextlib.suppress(TimedOut):
+                await self._wait_for(lambda now: _have_started(now, names), "", timeout_s=STARTS_S)
+            return tuple(found)
+        raise SsiError("another caller has registered at the same moment", hint="try again")
+
+    async def drop(self, numbers: Collection[int], *, kill: bool) -> None:
+        """Deregister slots; with `kill`, wait until their programs have ended."""
+        await self._commit(Drop(frozenset(numbers), kill))
+        await self._wait_ended(lambda slot: slot.number in numbers and kill)
+
+    async def clear(self, numbers: Collection[int], *, kill: bool) -> None:
+        """Clear the slots' errors and start their programs; `kill` restarts running programs."""
+        await self._commit(Clear(frozenset(numbers), kill))
+
+    async def set_mode(self, mode: Mode, *, kill: bool = False) -> None:
+        """Start or stop keepalive; with `kill` all programs have ended when this returns."""
+        await self.wait_read()
+        await self._commit(SetMode(mode, kill))
+        await self._wait_ended(lambda slot: kill and slot.state in ENDS)
+
+    async def limit(self, most: int) -> None:
+        """Limit the number of slots to `most`."""
+        await self.wait_read()
+        await self._commit(Limit(most))
+
+    async def _commit(self, operation: Operation[Keepalive]) -> None:
+        state = await self._cluster.commit(operation, timeout_s=TIMEOUT_S)
+        revision = state.keepalive.revision
+        await self._wait_for(
+            lambda now: now.saved >= revision, f"the change is done, but not in /{FILE} yet"
+        )
+
+    async def _wait_ended(self, busy: Callable[[Slot], bool]) -> None:
+        now = self.now
+        most_s = max(
+            (now.program_of(slot).term_wait_s for slot in now.slots if busy(slot)), default=0.0
+        )
+        await self._wait_for(
+            lambda now: not any(map(busy, now.slots)),
+            "programs do not end",
+            timeout_s=most_s + ENDS_S,
+        )
+
+    async def _wait_for(
+        self, true: Callable[[Keepalive], bool], else_: str, timeout_s: float = TIMEOUT_S
+    ) -> None:
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._cluster.changes.wait_for(lambda: true(self.now))
+        except TimeoutError as error:
+            raise TimedOut(f"{else_} after {timeout_s:.0f} s") from error
+
+
+def _have_started(now: Keepalive, names: Collection[str]) -> bool:
+    return all(slot.state is not SlotState.START for slot in now.slots if slot.program in names)

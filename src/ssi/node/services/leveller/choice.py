@@ -1,0 +1,164 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which process moves where, and where a new process begins: pure functions over numbers.
+
+bench/levelling.py simulates whole clusters by this very code. docs/internals/levelling.md has the
+reasons.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Mapping
+from typing import Annotated
+
+from ssi.common.errors import ProtocolError
+from ssi.common.wire import Natural
+
+PHANTOM = 0.3
+"""Load expected on the target besides the process itself: no process moves between similar
+nodes."""
+
+WORTH = 1.1
+"""A second of work has to take this many times as long on the source as on the target."""
+
+SCARCE = 0.1
+"""A share of a node's memory: below this share, less free memory makes work slower..."""
+
+THRASHING = 10.0
+"""... and this many times as slow with no free memory."""
+
+YOUNG_S = 1.0
+REST_S = 5.0
+"""How long a process stays after a move."""
+
+MOVE_S = 0.5
+MOVED_MIB_S = 80.0
+"""The time that a move costs a process among other running processes; a third of that if alone."""
+
+BUSY = 0.3
+"""A share of a CPU: a process that wants less is not worth a move."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Load:
+    """The load of one node."""
+
+    wanted: float
+    """CPUs that the node's processes would use, if there were so many."""
+    processors: Annotated[int, range(1, 2**16)]
+    speed: float
+    """The speed of one CPU, relative to other nodes' CPUs."""
+    memory_mib: Annotated[int, range(1, 2**40)]
+    free_mib: Natural
+
+    def __post_init__(self) -> None:
+        """Raise ProtocolError if no node can have this load."""
+        if self.wanted < 0 or self.speed <= 0:
+            raise ProtocolError(f"a load of {self.wanted} at a speed of {self.speed}")
+
+    def add(self, wanted: float, memory_mib: int = 0) -> Load:
+        """Return the load with one process more; negative values take a process away."""
+        free = min(self.memory_mib, max(0, self.free_mib - memory_mib))
+        return dataclasses.replace(self, wanted=max(0.0, self.wanted + wanted), free_mib=free)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the node has memory for other nodes' processes."""
+        return self.free_mib >= SCARCE * self.memory_mib
+
+    @property
+    def cost(self) -> float:
+        """How long a second of work takes here."""
+        waits = max(1.0, self.wanted / self.processors)
+        short = max(0.0, 1 - self.free_mib / (SCARCE * self.memory_mib))
+        return waits / self.speed * (1 + (THRASHING - 1) * short)
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Job:
+    """A process that may move."""
+
+    pid: int
+    wanted: float
+    """CPUs that the process would use."""
+    ran_s: float
+    """CPU time that the process has used in total."""
+    here_s: float
+    """Time since the process began or arrived on this node."""
+    memory_mib: Natural
+    has_moved: bool = False
+    avoids: Natural = 0
+    """The node that the process must not go to; 0: there is none."""
+
+    @property
+    def is_rested(self) -> bool:
+        """Whether the process has run here for long enough."""
+        return self.here_s >= (REST_S if self.has_moved else YOUNG_S)
+
+    @property
+    def price_s(self) -> float:
+        """How much time a move costs the process."""
+        return MOVE_S + self.memory_mib / MOVED_MIB_S
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Move:
+    """A move that the leveller has chosen."""
+
+    job: Job
+    node: int
+    gain_s: float
+
+
+def estimate_gain(job: Job, here: Load, there: Load) -> float:
+    """Return how many seconds a process is expected to gain by a move; 0 or less: no move.
+
+    A process that has run for a while is expected to run for as long again.
+    """
+    with_it = there.add(job.wanted, job.memory_mib)
+    if not with_it.has_room or with_it.add(PHANTOM).cost * WORTH > here.cost:
+        return 0.0
+    return job.ran_s * (here.cost - with_it.cost) - job.price_s
+
+
+def choose_move(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> Move | None:
+    """Return the move that gains most, if there is one."""
+    moves = [
+        Move(job, node, estimate_gain(job, here, there))
+        for job in jobs
+        if job.is_rested and job.wanted >= BUSY
+        for node, there in others.items()
+        if node != job.avoids
+    ]
+    best = max(moves, key=lambda move: (move.gain_s, -move.node), default=None)
+    return best if best and best.gain_s > 0 else None
+
+
+def choose_relief(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> Move | None:
+    """Return a move from a node that is short of memory to the node with most free memory.
+
+    The smallest process that frees enough memory moves, or else the largest process.
+    """
+    if here.has_room or not others:
+        return None
+    node, there = max(others.items(), key=lambda one: (one[1].free_mib, -one[0]))
+    fitting = [job for job in jobs if job.is_rested and there.add(0, job.memory_mib).has_room]
+    lacking = SCARCE * here.memory_mib - here.free_mib
+    enough = [job for job in fitting if job.memory_mib >= lacking]
+    if enough:
+        return Move(min(enough, key=lambda job: job.memory_mib), node, 0.0)
+    if fitting:
+        return Move(max(fitting, key=lambda job: job.memory_mib), node, 0.0)
+    return None
+
+
+def choose_place(
+    wanted: float, memory_mib: int, loads: Mapping[int, Load], own: int | None
+) -> int | None:
+    """Return where one more process is served best: `own` unless another is clearly better."""
+    ranked = []
+    for node, load in loads.items():
+        with_it = load.add(wanted, memory_mib)
+        cost = with_it.cost / (1 + PHANTOM if node == own else 1)
+        ranked.append((round(cost, 1), round(with_it.wanted / with_it.processors, 1), node))
+    return min(ranked)[2] if ranked else None

@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Gossip: the nodes tell each other the loads that they know, and the age of each load."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import random
+from collections.abc import Collection, Iterable, Mapping
+from typing import Annotated
+
+from ssi.common.nodes import MAX_NODE
+from ssi.node.services.leveller.choice import Load
+
+LISTENERS = 2
+"""A node tells this many other nodes in each round."""
+
+WINDOW = 32
+"""A message covers this many nodes: the nodes with the freshest news."""
+
+
+def limit_age(nodes: int) -> float:
+    """Return how old news may be: news needs longer to spread among more nodes."""
+    return 3.0 + 1.5 * math.log2(max(1, nodes))
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class News:
+    """A node's load at one time."""
+
+    load: Load
+    seen_s: float
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Rumor:
+    """News in the form that other nodes receive."""
+
+    node: Annotated[int, range(1, MAX_NODE + 1)]
+    age_s: float
+    load: Load
+
+
+class Gossip:
+    """The loads that this node knows. Times are from the caller's clock."""
+
+    def __init__(self, node: int) -> None:
+        self._node = node
+        self._known: dict[int, News] = {}
+
+    def put(self, node: int, load: Load, seen_s: float) -> None:
+        """Record a load unless a fresher load is known."""
+        known = self._known.get(node)
+        if known is None or known.seen_s <= seen_s:
+            self._known[node] = News(load, seen_s)
+
+    def list_fresh(self, members: Collection[int], now_s: float) -> Mapping[int, News]:
+        """Return the news of `members` that is not too old."""
+        oldest_s = now_s - limit_age(len(members))
+        self._known = {node: news for node, news in self._known.items() if node in members}
+        return {node: news for node, news in self._known.items() if news.seen_s >= oldest_s}
+
+    def render(self, members: Collection[int], now_s: float) -> list[Rumor]:
+        """Return the news to send to other nodes."""
+        fresh = self.list_fresh(members, now_s).items()
+        latest = sorted(fresh, key=lambda one: one[1].seen_s, reverse=True)[:WINDOW]
+        return [Rumor(node, round(now_s - news.seen_s, 2), news.load) for node, news in latest]
+
+    def merge(self, rumors: Iterable[Rumor], now_s: float) -> None:
+        """Record the news from another node."""
+        for one in rumors:
+            if one.node != self._node:
+                self.put(one.node, one.load, now_s - max(0.0, one.age_s))
+
+    def choose_listeners(self, members: Collection[int]) -> list[int]:
+        """Return the nodes to tell in this round."""
+        others = sorted(set(members) - {self._node})
+        return random.sample(others, min(LISTENERS, len(others)))

@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Why a process was moved, or was not, in a sentence for its user."""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+from collections.abc import Mapping
+
+from ssi.node.services.leveller import choice
+from ssi.node.services.leveller.choice import Job, Load
+
+
+class Cause(enum.StrEnum):
+    """The reason why a process leaves its node."""
+
+    BALANCE = "balance"
+    MEMORY = "memory"
+    LEAVING = "leaving"
+
+
+def describe_load(load: Load) -> str:
+    """Return how many processes share a CPU, and how much memory is free."""
+    each = load.wanted / load.processors
+    return f"{each:.1f} processes for each CPU and {load.free_mib} MB free"
+
+
+def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
+    """Return why a process left node `source`, whose load was `here`."""
+    match cause:
+        case Cause.BALANCE:
+            return f"node{source} had {describe_load(here)}, this node {describe_load(there)}"
+        case Cause.MEMORY:
+            return f"node{source} was short of memory, with {here.free_mib} MB free"
+        case Cause.LEAVING:
+            return f"node{source} was leaving the cluster"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Standing:
+    """The facts about a process that stays."""
+
+    node: int
+    is_on: bool
+    is_subject: bool
+    obstacles: list[str]
+    job: Job | None
+    """None: the meter has not seen the process work."""
+
+
+def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
+    """Return why the leveller leaves a process on its node."""
+    if not standing.is_on:
+        return "the load leveller is off here (`loadlevel` shows and changes that)"
+    if not standing.is_subject:
+        return (
+            "the process is not below bash-ll, and neither its program nor an ancestor's is in "
+            "/cluster/etc/loadlevellist"
+        )
+    if standing.obstacles:
+        return f"the process cannot move: {'; '.join(standing.obstacles)}"
+    job = standing.job
+    if job is None or job.wanted < choice.BUSY:
+        return "the process hardly uses the CPU"
+    if not job.is_rested:
+        rest_s = choice.REST_S if job.has_moved else choice.YOUNG_S
+        return f"the process has been here for {job.here_s:.1f} s, and stays {rest_s:g} s at least"
+    return compare_nodes(job, standing.node, loads)
+
+
+def compare_nodes(job: Job, node: int, loads: Mapping[int, Load]) -> str:
+    """Return why no other node serves a process better, or name the node that does."""
+    others = {other: load for other, load in loads.items() if other != node}
+    if not others or node not in loads:
+        return "nothing is known of other nodes, or this node leaves"
+    here = loads[node]
+    gains = {other: choice.estimate_gain(job, here, load) for other, load in others.items()}
+    best = max(gains, key=lambda other: gains[other])
+    if gains[best] > 0:
+        return f"the process is about to go to node{best}, unless another process gains more"
+    emptiest = min(others, key=lambda other: (others[other].cost, others[other].wanted))
+    return (
+        f"no node would serve the process better: node{node} has {describe_load(here)}, "
+        f"node{emptiest} {describe_load(others[emptiest])}"
+    )

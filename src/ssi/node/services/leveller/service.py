@@ -1,0 +1,394 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The leveller of this node, which measures the load once a second and moves processes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import errno
+import logging
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.base.caller import Caller, Pid
+from ssi.node.base.pids import RANGE, origin_of
+from ssi.node.base.processes import GROUP, PARENT, SESSION, list_pids, read_stat
+from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import by_own_thread, wait_until
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.migration.criu import criu
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.move.members import put_in_order
+from ssi.node.migration.obstacles.obstacles import ask_about, check_right
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.jobcontrol import parent_of
+from ssi.node.services.leveller import choice
+from ssi.node.services.leveller.choice import Job, Load, Move
+from ssi.node.services.leveller.loads import Loads
+from ssi.node.services.leveller.measuring import describe
+from ssi.node.services.leveller.placing import (
+    Placement,
+    Placing,
+    choose_node,
+    find_program,
+    is_crowded,
+)
+from ssi.node.services.leveller.reasons import Cause, Standing, explain_move, explain_stay
+from ssi.node.services.leveller.setting import find_setting, restore_setting
+from ssi.node.services.leveller.subjects import Registered, is_subject, is_users
+
+logger = logging.getLogger(__name__)
+
+POLL_S = 1.0
+ASK_S = 2.0
+EMPTY_S = 60.0
+"""How long a node that leaves waits for its processes to move away."""
+AGAIN_S = 30.0
+"""The delay before the leveller retries a process that could not move."""
+OTHERS_S = 5.0
+"""The delay for a process that is not levelled: its program may be registered meanwhile."""
+TRIES = 4
+"""The leveller tries this many processes after each measurement."""
+REMEMBERED = 1000
+PREPARE_S = 5.0
+"""After its start a node has other things to do."""
+
+
+ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Newcomer:
+    """A process that a leveller has sent here."""
+
+    time_s: float
+    is_subject: bool
+    why: str
+
+
+CONNECTED = "the process has TCP sockets: it moves only when it is told to"
+"""After a move, a client of the node's own address, or of 127.0.0.1, would not find the process."""
+
+
+class Offer(Request[tuple[bool, Load]], kind="level-offer"):
+    """Return whether a process is better off on the receiver, and the receiver's load."""
+
+    job: Job
+    load: Load
+    """The caller's load."""
+    cause: Cause
+
+
+class Began(Request[None], kind="level-began"):
+    """Why a process begins on the receiver."""
+
+    pid: Pid
+    why: str
+
+
+class Explain(Inquiry, kind="level-why"):
+    """Return whether the leveller has moved a process, and the reason."""
+
+    caller: Caller
+
+
+class Leveller:
+    """Levels this node's work with the other nodes' work."""
+
+    def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
+        self.loads = Loads(cluster, ics)
+        self._cluster = cluster
+        self._ics = ics
+        self._space = space
+        self._placing = Placing()
+        self._registered = Registered()
+        self._measured = asyncio.Event()
+        self._tasks = Tasks()
+        self._arrivals: dict[int, Newcomer] = {}
+        self._not_before: dict[int, float] = {}
+        """Until when a process is not tried again."""
+        ics.serve(
+            Offer.answered_by(self._answer_offer),
+            Began.answered_by(self._answer_began),
+            Explain.answered_by(space.foreign.pass_on(self._answer_why)),
+        )
+
+    async def run(self) -> None:
+        """Level until cancelled."""
+        await restore_setting(self._cluster)
+        await self._placing.prepare()
+        async with asyncio.TaskGroup() as group:
+            for work in (self.loads.run(), self._watch(), self._level(), _prepare()):
+                group.create_task(work)
+
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(POLL_S)  # no event reports the load
+            self._look()
+            self._measured.set()
+            crowded = is_crowded(self._list_allowed(), self._cluster.node)
+            self._placing.update(asks=crowded)
+
+    async def _level(self) -> None:
+        while True:
+            await self._measured.wait()
+            self._measured.clear()
+            try:
+                while await self._improve():
+                    self._look()
+            except SsiError as error:
+                logger.warning("nothing is levelled: %s", error)
+
+    def _look(self) -> None:
+        self.loads.meter.look(self._space.locator.hidden)
+
+    async def _improve(self) -> bool:
+        """Move one process, if a move is worthwhile; return whether a process has left."""
+        setting = find_setting(self._cluster)
+        own = self._cluster.node
+        if not setting.includes(own) or not self.loads.meter.processes:
+            return False
+        jobs = self._list_jobs()
+        tried = 0
+        while tried < TRIES:
+            loads = self.loads.list_all()
+            if loads.pop(own, None) is None:
+                return False  # this node is leaving
+            here = self.loads.meter.load.add(-self.loads.meter.young)
+            others = {node: load for node, load in loads.items() if setting.includes(node)}
+            relief = choice.choose_relief(jobs, here, others)
+            move = relief or choice.choose_move(jobs, here, others)
+            if move is None:
+                return False
+            jobs.remove(move.job)
+            if not relief and self._leaves_parent(move):
+                jobs.append(dataclasses.replace(move.job, avoids=move.node))
+                continue
+            tried += 1
+            cause = Cause.MEMORY if relief else Cause.BALANCE
+            if await self._may_move(move.job.pid) and await self._try(move, here, cause):
+                return True
+        return False
+
+    def _list_jobs(self) -> list[Job]:
+        now_s = time.monotonic()
+        self._not_before = {
+            pid: until_s for pid, until_s in self._not_before.items() if until_s > now_s
+        }
+        return [
+            self._describe(pid) for pid in self.loads.meter.processes if pid not in self._not_before
+        ]
+
+    def _describe(self, pid: int) -> Job:
+        arrival = self._arrivals.get(pid)
+        process = self.loads.meter.processes[pid]
+        return describe(process, time.monotonic(), arrival.time_s if arrival else None)
+
+    def _leaves_parent(self, move: Move) -> bool:
+        """Return whether a process would go to the node that has its parent's ghost.
+
+        That node can have no stand-in for the parent, so the process would get another parent,
+        unless its own ghost is there. The parent here may be a body, a remnant or a stand-in.
+        """
+        body = self._space.locator.bodies.find(move.job.pid)
+        goes_home = body is not None and body.home == move.node
+        return origin_of(parent_of(move.job.pid)) == move.node and not goes_home
+
+    async def _may_move(self, pid: int) -> bool:
+        """Return whether a process is levelled and has no obstacle; if not, skip it for a while."""
+        now_s = time.monotonic()
+        if not await self._is_subject(pid):
+            self._not_before[pid] = now_s + OTHERS_S
+            return False
+        with contextlib.suppress(OSError):
+            self._placing.learn_working(await by_own_thread(lambda: find_program(pid)))
+        try:
+            if not await self._find_obstacles(pid):
+                return True
+        except (CannotMove, ProcessLookupError):
+            pass
+        self._not_before[pid] = now_s + AGAIN_S
+        return False
+
+    async def _is_subject(self, pid: int) -> bool:
+        everything = find_setting(self._cluster).takes_everything
+        known = {one for one, arrival in self._arrivals.items() if arrival.is_subject}
+
+        def look() -> bool:
+            self._registered.read()
+            return is_subject(pid, self._registered.programs, known, everything=everything)
+
+        try:
+            return await by_own_thread(look)
+        except OSError:
+            return False
+
+    def place(self, inode: int, pid: int) -> Placement:
+        """Return where a program begins that process `pid` executes."""
+        own = self._cluster.node
+        # A shell's load before an exec says nothing about the load afterwards.
+        self.loads.forget_ended(pid)
+        loads = dict(self._list_allowed())
+        if own in loads:
+            loads[own] = loads[own].add(-self.loads.meter.young)
+        node = choose_node(loads, own) if self._is_at_home(pid) else own
+        self.loads.expect(node, 1.0, pid)
+        if node != own:
+            why = explain_move(Cause.BALANCE, own, loads[own], loads[node])
+            self._tasks.spawn(self._send_began(node, pid, why))
+        return self._placing.begin(inode, pid, node, own)
+
+    async def _send_began(self, node: int, pid: int, why: str) -> None:
+        """Tell a node why a process begins there."""
+        with contextlib.suppress(SsiError):
+            await self._ics.ask(node, Began(pid, why), timeout_s=ASK_S)
+
+    async def _answer_began(self, request: Began, _: Call) -> None:
+        self._expect_arrival(request.pid, request.why, is_subject=True)
+
+    def _is_at_home(self, pid: int) -> bool:
+        """Return whether a process, its parent, group and session are all of this node and here.
+
+        Another node could have no stand-in for a parent whose ghost it has.
+        """
+        try:
+            fields = read_stat(pid)
+        except OSError:
+            return False  # the process was killed while its program was to begin
+        kin = {pid, *(int(fields[index]) for index in (PARENT, GROUP, SESSION))}
+        locator = self._space.locator
+        return all(
+            origin_of(one) == locator.node and not locator.only_holds_pid(one) for one in kin
+        )
+
+    # -- moves -----------------------------------------------------------------------------------
+
+    async def _try(self, move: Move, here: Load, cause: Cause) -> bool:
+        """Offer a process to a node, and move it there; return whether the process has left."""
+        job, node = move.job, move.node
+        welcome, load = await self._ics.ask(node, Offer(job, here, cause), timeout_s=ASK_S)
+        self.loads.put(node, load)
+        if not welcome:
+            return False
+        try:
+            await self._space.departures.move(job.pid, node, ROOT, whole=cause == Cause.LEAVING)
+        except CannotMove as error:
+            self._not_before[job.pid] = time.monotonic() + AGAIN_S
+            if error.number != errno.ESRCH:
+                logger.info("%s: process %d stays: %s", cause, job.pid, error)
+            return False
+        self._arrivals.pop(job.pid, None)
+        self.loads.expect(node, job.wanted)
+        logger.info("%s: process %d has gone to node%d", cause, job.pid, node)
+        return True
+
+    async def _answer_offer(self, request: Offer, call: Call) -> tuple[bool, Load]:
+        job, there, cause = request.job, request.load, request.cause
+        own = self.loads.list_all().get(self._cluster.node)
+        welcome = (
+            own is not None
+            and own.add(0, job.memory_mib).has_room
+            and (cause != Cause.BALANCE or choice.estimate_gain(job, there, own) > 0)
+        )
+        if own and welcome:
+            why = explain_move(cause, call.node, there, own)
+            self._expect_arrival(job.pid, why, is_subject=cause != Cause.LEAVING)
+            self.loads.expect(self._cluster.node, job.wanted)
+        return welcome, self.loads.meter.load
+
+    def _expect_arrival(self, pid: int, why: str, *, is_subject: bool) -> None:
+        if len(self._arrivals) >= REMEMBERED:
+            for gone in [one for one in self._arrivals if not Path(f"/proc/{one}").exists()]:
+                del self._arrivals[gone]
+        self._arrivals[pid] = Newcomer(time.monotonic(), is_subject, why)
+
+    async def empty(self) -> None:
+        """Move all movable processes away before this node leaves, unless all nodes leave."""
+        state = self._cluster.known
+        if state is None or state.init.shutdown:
+            return
+        try:
+            async with asyncio.timeout(EMPTY_S):
+                await wait_until(lambda: not self._space.has_newcomers, timeout_s=EMPTY_S)
+                for pid in await by_own_thread(self._list_users):
+                    await self._send_away(pid)
+                await self._space.departures.settle()
+        except TimeoutError:
+            logger.warning("not all processes have gone within %.0f s", EMPTY_S)
+        self._space.ghosts.release()
+
+    async def _find_obstacles(self, pid: int) -> list[str]:
+        """Return the obstacles to a move that no user has requested."""
+        if found := await self._space.obstacles.find(pid):
+            return found
+        is_connected = await by_own_thread(lambda: self._space.connections.has_any(pid))
+        return [CONNECTED] if is_connected else []
+
+    def _list_users(self) -> list[int]:
+        hidden = self._space.locator.hidden
+        pids = set(list_pids()) - hidden
+        parents = {pid: parent_of(pid) for pid in pids if pid >= RANGE and is_users(pid)}
+        return put_in_order(parents, leader=0)
+
+    async def _send_away(self, pid: int) -> None:
+        """Offer a process to each other member in turn, the least loaded first."""
+        here, known = self.loads.meter.load, self.loads.list_all()
+        # A node that has just booted has heard no loads yet.
+        loads = {node: known.get(node, here) for node in self.loads.members}
+        loads.pop(self._cluster.node, None)
+        job = Job(pid, 1.0, 0.0, 0.0, 0)
+        while node := choice.choose_place(job.wanted, job.memory_mib, loads, None):
+            del loads[node]
+            try:
+                if found := await self._space.obstacles.find(pid):
+                    logger.info("process %d stays: %s", pid, found[0])
+                    return
+                if await self._try(Move(job, node, 0.0), here, Cause.LEAVING):
+                    return
+            except ProcessLookupError:
+                return
+            except SsiError as error:
+                logger.info("process %d does not go to node%d: %s", pid, node, error)
+
+    # -- why -------------------------------------------------------------------------------------
+
+    async def explain(self, pid: int, caller: Caller) -> tuple[int, bool, str]:
+        """Return where a process is, whether it was moved there, and why; raises CannotMove."""
+        reply = await ask_about(self._space.foreign, Explain(pid, caller))
+        return reply.node, bool(reply.result), reply.text
+
+    async def _answer_why(self, request: Explain) -> Reply:
+        pid = request.pid
+        try:
+            check_right(pid, request.caller)
+            if arrival := self._arrivals.get(pid):
+                return Reply(result=1, text=arrival.why)
+            return Reply(text=explain_stay(await self._find_standing(pid), self._list_allowed()))
+        except ProcessLookupError:
+            return NOBODY
+        except CannotMove as error:
+            return Reply(error.number, text=str(error))
+
+    def _list_allowed(self) -> Mapping[int, Load]:
+        setting = find_setting(self._cluster)
+        return {node: one for node, one in self.loads.list_all().items() if setting.includes(node)}
+
+    async def _find_standing(self, pid: int) -> Standing:
+        return Standing(
+            self._cluster.node, find_setting(self._cluster).includes(self._cluster.node),
+            await self._is_subject(pid), await self._find_obstacles(pid),
+            self._describe(pid) if pid in self.loads.meter.processes else None,
+        )  # fmt: skip
+
+
+async def _prepare() -> None:
+    """Let CRIU probe the kernel while there is time: the first move would wait for the probe."""
+    await asyncio.sleep(PREPARE_S)
+    with contextlib.suppress(SsiError):
+        await criu.learn_kernel()

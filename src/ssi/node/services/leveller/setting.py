@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Whether the leveller works, where, on which processes: registers, and a file for later lives."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from ssi.common.nodes import MAX_NODE
+from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.registers import SetRegister
+from ssi.node.userland.root import SYSROOT
+
+FILE = SYSROOT / "cluster/etc/loadlevel"
+"""The registers as they were set last: the cluster's next life begins with them."""
+
+ALL, EVERYTHING = "loadlevel/all", "loadlevel/everything"
+ON, OFF = "on", "off"
+TIMEOUT_S = 10.0
+
+
+def name_node(node: int) -> str:
+    """Return the register that says whether one node takes part."""
+    return f"loadlevel/node{node}"
+
+
+NAMES = frozenset({ALL, EVERYTHING, *map(name_node, range(1, MAX_NODE + 1))})
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Setting:
+    """The leveller's setting."""
+
+    values: Mapping[str, str]
+    """The cluster's registers."""
+
+    @property
+    def is_on(self) -> bool:
+        """Whether anything is levelled at all."""
+        return self.values.get(ALL) != OFF
+
+    @property
+    def takes_everything(self) -> bool:
+        """Whether all users' processes are levelled."""
+        return self.values.get(EVERYTHING) == ON
+
+    def includes(self, node: int) -> bool:
+        """Return whether processes leave, and come to, `node`."""
+        return self.is_on and self.values.get(name_node(node)) != OFF
+
+
+def parse_setting(text: str) -> dict[str, str]:
+    """Return the registers in the file; leave out invalid lines."""
+    pairs = (line.partition("=") for line in text.splitlines())
+    return {name: value for name, _, value in pairs if name in NAMES and value in {ON, OFF}}
+
+
+def find_setting(cluster: Cluster) -> Setting:
+    """Return the present setting."""
+    return Setting(cluster.known.registers.values if cluster.known else {})
+
+
+async def change_setting(cluster: Cluster, name: str, value: str, file: Path = FILE) -> None:
+    """Set a register, for this and later lives of the cluster; raises SsiError."""
+    state = await cluster.commit(SetRegister(name, value), timeout_s=TIMEOUT_S)
+    values = {key: one for key, one in state.registers.values.items() if key in NAMES}
+    text = "".join(f"{key}={values[key]}\n" for key in sorted(values))
+
+    def write() -> None:
+        file.parent.mkdir(exist_ok=True)
+        fresh = file.with_name(f".{file.name}.{os.getpid()}")
+        write_bytes(fresh, text.encode())
+        fresh.rename(file)
+
+    await by_own_thread(write)
+
+
+async def restore_setting(cluster: Cluster, file: Path = FILE) -> None:
+    """Restore the setting with which the cluster's last life ended."""
+    state = await cluster.wait_known()
+    if NAMES & state.registers.values.keys():
+        return
+    text = ""
+    with contextlib.suppress(OSError):
+        text = await by_own_thread(lambda: read_text(file))
+    for name, value in parse_setting(text).items():
+        cluster.propose(SetRegister(name, value))

@@ -1,0 +1,96 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The leader's md array. A call raises OSError or SsiError, and may be repeated."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.common.half import CREATE, Half, read_half
+from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.userland.root import run
+
+DEVICE = Path("/dev/md50")
+DIRECTORY = Path("/sys/block/md50/md")
+START_READ_ONLY = Path("/sys/module/md_mod/parameters/start_ro")
+"""Debian sets this parameter, and md then writes no superblock before the first write."""
+FLAWS = frozenset({"faulty", "bad_blocks"})
+NO_LIST = "--update=no-bbl"
+"""Removes an empty bad block list. With a list, md acknowledges a write that a half has failed, and
+keeps that half in sync. /etc/mdadm/mdadm.conf denies the list to a blank half."""
+
+
+def is_running() -> bool:
+    """Return whether the array takes requests."""
+    size = DIRECTORY.with_name("size")
+    return size.exists() and int(size.read_text()) > 0
+
+
+def is_degraded() -> bool:
+    """Return whether a half of the running array is missing or incomplete."""
+    return read_record(f"{DIRECTORY}/degraded") != "0\n"
+
+
+def read_members() -> dict[str, list[str]]:
+    """Return md's flags, such as in_sync, and FLAWS, by the names of the devices."""
+    return {
+        member.name.removeprefix("dev-"): (member / "state").read_text().strip().split(",")
+        + ["bad_blocks"] * bool((member / "bad_blocks").read_text())
+        for member in DIRECTORY.glob("dev-*")
+    }
+
+
+async def _order(member: str, state: str) -> None:
+    await by_own_thread(lambda: (DIRECTORY / f"dev-{member}/state").write_text(state))
+
+
+async def create(own: Path, other: Path) -> None:
+    """Make a mirror of two equal images, with mdadm's defaults like a machine's installer.
+
+    Small chunks keep the images sparse.
+    """
+    options = (*CREATE, "--config=none", "--assume-clean", "--bitmap-chunk=4M")
+    await run("mdadm", str(DEVICE), *options, str(own), str(other))
+    await stop()  # until then the bitmap on the disks calls every chunk dirty
+
+
+async def stop() -> None:
+    """End the array, and mark both halves as clean."""
+    await run("mdadm", "--stop", str(DEVICE))
+
+
+async def start_alone(own: Path) -> None:
+    """Run the mirror on this node's half."""
+    if DIRECTORY.exists():
+        await stop()
+    START_READ_ONLY.write_text("0")
+    await run("mdadm", "--assemble", "--run", NO_LIST, str(DEVICE), str(own))
+
+
+async def record_alone(own: Path) -> None:
+    """Record in the superblock that the other half is missing, before any write is acknowledged."""
+    await _order(own.name, "-writemostly")  # changes nothing, but md rewrites the superblock
+    if not (await by_own_thread(lambda: read_half(own))).alone:
+        raise BlockingIOError("md has not recorded the missing half")
+
+
+async def add(own: Path, other: Path, half: Half) -> None:
+    """Copy to a half the writes that the half has missed; a blank half gets everything."""
+    if half.alone:
+        raise SsiError("both halves have run alone: wipe the half whose writes may be lost")
+    # The bitmap does not name bad blocks. If both halves have some, each is the other's only copy.
+    if not half.intact and FLAWS.isdisjoint(read_members()[own.name]):
+        await run("mdadm", "--zero-superblock", str(other))
+    with contextlib.suppress(SsiError):  # md refuses a blank half, and one that it has not finished
+        await run("mdadm", str(DEVICE), "--re-add", NO_LIST, str(other))
+        return
+    await run("mdadm", str(DEVICE), "--add", str(other))
+
+
+async def remove(member: str) -> None:
+    """Take a half out."""
+    with contextlib.suppress(FileNotFoundError):
+        await _order(member, "faulty")
+        await _order(member, "remove")

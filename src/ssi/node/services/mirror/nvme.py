@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Disks over the network, by the kernel's NVMe over TCP. A call may block for seconds."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import hashlib
+from pathlib import Path
+
+from ssi.common.addresses import node_address
+
+PREFIX = "nqn.2002-11.ssi:"
+TARGET = Path("/sys/kernel/config/nvmet")
+CONTROLLERS = Path("/sys/class/nvme")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Export:
+    """A disk that a node serves. Exports of one name are paths to one device."""
+
+    name: str
+    node: int
+    port: int
+
+
+def _make_uuid(text: str) -> str:
+    digits = hashlib.sha256(text.encode()).hexdigest()
+    return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:32]))
+
+
+def _configure(directory: Path, **values: object) -> None:
+    directory.mkdir(exist_ok=True)
+    for name, value in values.items():
+        (directory / name).write_text(str(value))
+
+
+def serve(export: Export, device: Path) -> None:
+    """Serve `device`, unless this node does so already; raises OSError."""
+    system = TARGET / "subsystems" / (PREFIX + export.name)
+    port = TARGET / "ports" / str(export.port)
+    link = port / "subsystems" / system.name
+    if link.exists():
+        return
+    uuid, first = _make_uuid(export.name), export.node * 1000
+    _configure(system, attr_allow_any_host=1, attr_cntlid_min=first, attr_cntlid_max=first + 999)
+    _configure(system / "namespaces/1", enable=0)
+    _configure(system / "namespaces/1", device_path=device, device_uuid=uuid, enable=1)
+    _configure(
+        port, addr_trtype="tcp", addr_adrfam="ipv4", addr_traddr=node_address(export.node),
+        addr_trsvcid=export.port,
+    )  # fmt: skip
+    link.symlink_to(system)
+
+
+def withdraw(export: Export) -> None:
+    """Stop serving; the clients' requests wait for another path."""
+    (TARGET / f"ports/{export.port}/subsystems/{PREFIX}{export.name}").unlink()
+    _configure(TARGET / f"subsystems/{PREFIX}{export.name}/namespaces/1", enable=0)
+
+
+def _read(path: Path) -> str:
+    return path.read_text().strip()
+
+
+def list_connected() -> dict[Export, Path]:
+    """Return the controller of each export that this node uses."""
+    found = {}
+    for controller in CONTROLLERS.glob("*"):
+        with contextlib.suppress(OSError):  # the controller is being deleted
+            if (name := _read(controller / "subsysnqn")).startswith(PREFIX):
+                address = dict(pair.split("=") for pair in _read(controller / "address").split(","))
+                node = int(address["traddr"].rpartition(".")[2])
+                found[Export(name.removeprefix(PREFIX), node, int(address["trsvcid"]))] = controller
+    return found
+
+
+def connect(export: Export, boot: str, alive_s: int) -> Path:
+    """Return the device of `export`; raises OSError while the device is not there yet.
+
+    No request fails by a timeout: requests wait for another path, or for `disconnect`.
+    """
+    if export not in list_connected():
+        options = (
+            f"transport=tcp,traddr={node_address(export.node)},trsvcid={export.port},"
+            f"nqn={PREFIX}{export.name},hostnqn={PREFIX}{boot},hostid={boot},nr_io_queues=1,"
+            f"queue_size=16,keep_alive_tmo={alive_s},reconnect_delay=1,ctrl_loss_tmo=-1"
+        )
+        with Path("/dev/nvme-fabrics").open("wb", buffering=0) as fabrics:
+            fabrics.write(options.encode())
+    controller = list_connected().get(export)
+    for path in controller.glob("nvme*c*n*") if controller else ():
+        device = Path("/dev", f"{path.name.partition('c')[0]}n{path.name.rpartition('n')[2]}")
+        if device.exists():
+            return device
+    raise FileNotFoundError(f"node{export.node} shows no disk yet")
+
+
+def disconnect(controller: Path, *, dead: bool = True) -> None:
+    """Delete a path; raises OSError while the kernel still trusts a `dead` node."""
+    if dead and _read(controller / "state") == "live":  # the deletion would wait for a minute
+        raise BlockingIOError(f"{controller.name} is still connected")
+    (controller / "delete_controller").write_text("1")

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Files read on demand: the process's node reads them with the caller's permissions."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import stat
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
+
+from ssi.common.errors import ProtocolError, SsiError, TimedOut
+from ssi.common.wire import CHUNK, Errno, Record
+from ssi.node.base.caller import MAX_PID, Uid
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.services.procfs.inodes import Place, place_of
+
+TIMEOUT_S = 5.0
+MAX_FILE = 4 << 20
+
+
+class ReadFile(Request[Errno], kind="proc-file"):
+    """Send the content in pieces, as user `uid` may read it."""
+
+    place: Annotated[int, range(2**64)]
+    uid: Uid
+
+
+class Piece(Record):
+    data: bytes
+
+
+def _may(pid: int, uid: int) -> bool:
+    """Return whether `uid` may see the files that the kernel shows to the owner only.
+
+    The kernel makes root the owner of `environ` if the process must not be inspected.
+    """
+    return uid in {0, Path(f"/proc/{pid}/environ").stat().st_uid}
+
+
+def read_file(place: Place, uid: int) -> bytes:
+    """Return the content, link target or names at `place` of a process of this node.
+
+    Names are one a line. Raises OSError.
+    """
+    kind = stat.S_IFMT(place.mode)
+    # All users may read files of mode 0444 and the lists of threads.
+    is_open = place.mode & 0o004 and kind != stat.S_IFLNK
+    if not is_open and not _may(place.pid, uid):
+        raise PermissionError(errno.EACCES, "not allowed")
+    path = f"/proc/{place.pid}/{place.path}"
+    if kind == stat.S_IFLNK:
+        return os.fsencode(os.readlink(path))
+    if kind == stat.S_IFDIR:
+        return "\n".join(os.listdir(path)).encode(errors="surrogateescape")
+    with Path(path).open("rb") as file:
+        return file.read(MAX_FILE)
+
+
+async def answer_file(request: ReadFile, call: Call) -> int:
+    """Give another node a file."""
+    place = place_of(request.place)
+    if place is None or not place.name or not 1 <= place.pid <= MAX_PID:
+        raise ProtocolError("no place")
+    try:
+        # The read may need a process's memory, which may be locked while the root is blocked.
+        async with asyncio.timeout(TIMEOUT_S):
+            data = await asyncio.to_thread(read_file, place, request.uid)
+    except OSError as error:
+        return error.errno or errno.EIO
+    for start in range(0, len(data), CHUNK):
+        await call.send(Piece(data[start : start + CHUNK]))
+    return 0
+
+
+class Files:
+    """Asks for files."""
+
+    def __init__(self, ics: Ics) -> None:
+        self._ics = ics
+
+    async def list(self, node: int, place: Place, uid: int) -> Sequence[str]:
+        """Return the names in a directory; raises OSError."""
+        data = await self.read(node, place, uid)
+        return data.decode(errors="surrogateescape").split("\n") if data else []
+
+    async def read(self, node: int, place: Place, uid: int) -> bytes:
+        """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
+        data = bytearray()
+        request = ReadFile(place.node, uid)
+        try:
+            async with asyncio.timeout(TIMEOUT_S), self._ics.call(node, request) as stream:
+                stream.finish()
+                while (part := await stream.receive(Piece)) and len(data) <= MAX_FILE:
+                    data += part.data
+                number = await stream.answer()
+        except (TimedOut, TimeoutError) as error:
+            raise OSError(errno.ETIMEDOUT, "no answer") from error
+        except SsiError as error:
+            raise OSError(errno.ESRCH, str(error)) from error
+        if number:
+            raise OSError(number, os.strerror(number))
+        return bytes(data)

@@ -1,0 +1,222 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""This node's processes, reported to other nodes as the changes since their last request."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import secrets
+import time
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from ssi.common.errors import ProtocolError
+from ssi.node.base.pids import RANGE
+from ssi.node.base.processes import list_pids
+from ssi.node.cluster.ics.server import Call
+from ssi.node.process.location import Locator
+from ssi.node.services.procfs.rows import NO_MEMORY, ListRows, Memory, Report, Row, Rows, mask_stat
+
+logger = logging.getLogger(__name__)
+
+FRESH_S = 0.1
+"""A request within this time of the last scan gets the same rows."""
+
+MAX_FILE = 16384
+MAX_MEMORY = 16384
+"""The most bytes reported of a command line or an environment; few people read more."""
+
+PART = 48 * 1024
+"""Bytes of rows in a part, about."""
+
+QUIET_S = 10.0
+"""ssid closes the processes' files after this time without a request."""
+
+SLOW_S = 1.0
+REMEMBERED = 1000
+"""A reader that has missed more ends of processes gets all rows."""
+
+
+class _Watched:
+    """A process whose files stay open between requests, so that a reread is one system call."""
+
+    def __init__(self, pid: int) -> None:
+        """Open the process's files; raises OSError if the process is gone."""
+        self.row: Row | None = None
+        self.seen = ("", "")
+        self._pid = pid
+        self._files: list[int] = []
+        self._open()
+
+    def _open(self) -> None:
+        try:
+            for name in ("stat", "status"):
+                path = f"/proc/{self._pid}/{name}"
+                self._files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+        except OSError:
+            self.close()
+            raise
+
+    def read(self) -> tuple[str, str]:
+        """Return stat and status; raises OSError if the process is gone."""
+        if not self._files:
+            self._open()
+        stat, status = (os.pread(fd, MAX_FILE, 0) for fd in self._files)
+        if not stat or not status:
+            raise ProcessLookupError
+        return stat.decode("latin-1"), status.decode("latin-1")
+
+    def close(self) -> None:
+        """Keep no file open; the next look opens them again."""
+        while self._files:
+            os.close(self._files.pop())
+
+
+def _read_some(path: Path) -> bytes:
+    """Return the first bytes of a file, none of a process without memory."""
+    try:
+        with path.open("rb") as file:
+            return file.read(MAX_MEMORY)
+    except ProcessLookupError:
+        return b""
+
+
+def _read_memories(pids: Collection[int]) -> Mapping[int, Memory]:
+    found = {}
+    for pid in pids:
+        directory = Path(f"/proc/{pid}")
+        with contextlib.suppress(OSError):
+            owner = (directory / "environ").stat()
+            cmdline, environ = (_read_some(directory / name) for name in ("cmdline", "environ"))
+            found[pid] = Memory(cmdline, environ, owner.st_uid, owner.st_gid)
+    return found
+
+
+class Own:
+    """Answers other nodes' requests about this node's processes."""
+
+    def __init__(self, locator: Locator) -> None:
+        self._locator = locator
+        self._life = secrets.token_hex(8)
+        """Numbers of changes are of this daemon only."""
+        self._number = 0
+        self._watched: dict[int, _Watched] = {}
+        self._changed: dict[int, int] = {}
+        self._gone: dict[int, int] = {}
+        """The number of the change in which a process was gone."""
+        self._forgotten = 0
+        """The last change that is not in `_gone` any more."""
+        self._scanned = 0.0
+        self._lock = asyncio.Lock()
+        self._reading: asyncio.Future[Mapping[int, Memory]] | None = None
+        self._resting: asyncio.TimerHandle | None = None
+
+    async def answer(self, request: ListRows, call: Call) -> Report:
+        """Send the rows changed since the caller's last request, or all rows."""
+        await self.scan(request.missed)
+        since = request.since
+        whole = request.life != self._life or since < self._forgotten or since > self._number
+        part: list[Row] = []
+        size = 0
+        for pid, watched in list(self._watched.items()):
+            if watched.row and (whole or self._changed[pid] > since):
+                row = watched.row
+                part.append(row)
+                size += len(row.stat) + len(row.status)
+                size += 2 * (len(row.memory.cmdline) + len(row.memory.environ))
+            if size > PART:
+                await call.send(Rows(part))
+                part, size = [], 0
+        gone = [pid for pid, number in self._gone.items() if number > since and not whole]
+        booted = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+        return Report(part, self._life, self._number, whole, gone, booted)
+
+    def _rest_later(self) -> None:
+        if self._resting:
+            self._resting.cancel()
+        self._resting = asyncio.get_running_loop().call_later(QUIET_S, self._rest)
+
+    def _rest(self) -> None:
+        for watched in self._watched.values():
+            watched.close()
+
+    def close(self) -> None:
+        """Stop watching all processes."""
+        if self._resting:
+            self._resting.cancel()
+        for pid in list(self._watched):
+            self._drop(pid)
+
+    async def scan(self, missed: int = 0) -> None:
+        """Scan the processes for changes; a recent scan will do unless it lacks `missed`."""
+        async with self._lock:
+            is_new = missed and missed not in self._watched and Path(f"/proc/{missed}").exists()
+            if time.monotonic() - self._scanned < FRESH_S and not is_new:
+                return
+            self._number += 1
+            hidden = {*self._locator.hidden, *self._locator.arriving}
+            pids = {pid for pid in list_pids() if pid >= RANGE and pid not in hidden}
+            for pid in self._watched.keys() - pids:
+                self._drop(pid)
+            await self._make_rows(self._find_changed(pids))
+            self._rest_later()
+            self._scanned = time.monotonic()
+
+    def _find_changed(self, pids: Collection[int]) -> Mapping[int, tuple[str, str]]:
+        changed = {}
+        for pid in pids:
+            texts = self._read(pid)
+            if texts and texts != self._watched[pid].seen:
+                changed[pid] = texts
+        return changed
+
+    def _read(self, pid: int) -> tuple[str, str] | None:
+        """Return stat and status; None if the process is gone."""
+        for _ in range(2):  # the number may be another process's now
+            try:
+                if pid not in self._watched:
+                    self._watched[pid] = _Watched(pid)
+                return self._watched[pid].read()
+            except OSError:
+                self._drop(pid)
+        return None
+
+    def _drop(self, pid: int) -> None:
+        if watched := self._watched.pop(pid, None):
+            watched.close()
+            self._changed.pop(pid, None)
+            self._gone[pid] = self._number
+            while len(self._gone) > REMEMBERED:
+                self._forgotten = max(self._forgotten, self._gone.pop(next(iter(self._gone))))
+
+    async def _make_rows(self, changed: Mapping[int, tuple[str, str]]) -> None:
+        memories = await self._read_memories(changed) if changed else {}
+        for pid, texts in changed.items():
+            watched = self._watched[pid]
+            before = watched.row.memory if watched.row else NO_MEMORY
+            terminal = self._locator.terminals.get(pid)
+            try:
+                watched.row = Row(
+                    pid, mask_stat(texts[0], terminal), texts[1], memories.get(pid, before)
+                )
+            except ProtocolError as error:
+                logger.warning("process %d: %s", pid, error)
+                continue
+            if pid in memories:  # or the next scan reads the memory
+                watched.seen = texts
+            self._changed[pid] = self._number
+            self._gone.pop(pid, None)
+
+    async def _read_memories(self, pids: Collection[int]) -> Mapping[int, Memory]:
+        """Read the memories, for a second at most: a blocked root may keep a memory locked."""
+        if self._reading and not self._reading.done():
+            return {}
+        loop = asyncio.get_running_loop()
+        self._reading = loop.run_in_executor(None, _read_memories, list(pids))
+        done, _ = await asyncio.wait({self._reading}, timeout=SLOW_S)
+        if not done:
+            logger.warning("the memory of a process is held")
+            return {}
+        return self._reading.result()

@@ -1,0 +1,145 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The row that a node reports for a process, and the files made from the row."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping, Sequence
+
+from ssi.common.errors import ProtocolError
+from ssi.common.wire import Natural, Record
+from ssi.node.base.caller import Pid, PidOrZero, Uid
+from ssi.node.cluster.ics.ics import Request
+
+PAGE_KIB = 4
+
+# Fields of stat, counted as in proc(5).
+TERMINAL, START = 7, 22
+_FIRST, _LAST = 3, 52
+SECRETS = (26, 27, 28, 29, 30, 35, 45, 46, 47, 48, 49, 50, 51)
+"""Addresses and the like, which the kernel shows to the owner only."""
+
+
+def split_stat(stat: str) -> tuple[str, list[str]]:
+    """Return stat's text up to the name, and the later fields; raises ProtocolError."""
+    head, bracket, rest = stat.rpartition(")")
+    fields = rest.split()
+    if not bracket or len(fields) < _LAST - _FIRST + 1 or not fields[START - _FIRST].isdigit():
+        raise ProtocolError(f"no stat: {stat:.60}")
+    return head + bracket, fields
+
+
+def mask_stat(stat: str, terminal: int | None = None) -> str:
+    """Return `stat` as a stranger may see it, on `terminal` (a device number) if one is given."""
+    head, fields = split_stat(stat)
+    for field in SECRETS:
+        fields[field - _FIRST] = "0"
+    if terminal is not None:
+        fields[TERMINAL - _FIRST] = str(terminal)
+    return f"{head} {' '.join(fields)}\n"
+
+
+def parse_status(status: str) -> Mapping[str, str]:
+    """Return the fields of a status by name."""
+    pairs = (line.partition(":") for line in status.splitlines())
+    return {name: value.strip() for name, _, value in pairs}
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Memory:
+    """A process's command line and environment, and the owner who may read them."""
+
+    cmdline: bytes = b""
+    environ: bytes = b""
+    uid: Uid = 0
+    gid: Uid = 0
+    """The owner is root if the process must not be inspected."""
+
+
+NO_MEMORY = Memory()
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Row:
+    """A process: the texts of its stat and status, a character for each byte, and its memory."""
+
+    pid: Pid
+    stat: str
+    status: str
+    memory: Memory
+
+    def __post_init__(self) -> None:
+        """Raise ProtocolError if this is no process."""
+        split_stat(self.stat)
+        if not all(text.isascii() or max(text) <= "\xff" for text in (self.stat, self.status)):
+            raise ProtocolError("a character that is no byte")
+
+    @property
+    def start(self) -> int:
+        """The process's start time, in ticks since its node was booted."""
+        return int(split_stat(self.stat)[1][START - _FIRST])
+
+    def render(self, name: str, node: int, shift: int) -> bytes:
+        """Return the content of a file of places.TABLE.
+
+        `node` is the process's node. Adding `shift` converts ticks since that node's boot to ticks
+        since the boot of the reader's node.
+        """
+        match name:
+            case "stat":
+                text = self._shifted(shift)
+            case "status":
+                text = self.status
+            case "cmdline":
+                return self.memory.cmdline
+            case "environ":
+                return self.memory.environ
+            case "comm":
+                text = split_stat(self.stat)[0].partition("(")[2][:-1] + "\n"
+            case "statm":
+                text = self._statm()
+            case _:
+                text = f"{node}\n"
+        return text.encode("latin-1")
+
+    def _shifted(self, shift: int) -> str:
+        head, fields = split_stat(self.stat)
+        # stat cannot express a start before the kernel's boot.
+        fields[START - _FIRST] = str(max(0, self.start + shift))
+        return f"{head} {' '.join(fields)}\n"
+
+    def _statm(self) -> str:
+        fields = parse_status(self.status)
+
+        def pages(*names: str) -> int:
+            words = [fields.get(name, "0").split()[0] for name in names]
+            return sum(int(word) for word in words if word.isdigit()) // PAGE_KIB
+
+        return (
+            f"{pages('VmSize')} {pages('VmRSS')} {pages('RssFile', 'RssShmem')} {pages('VmExe')} 0 "
+            f"{pages('VmData', 'VmStk')} 0\n"
+        )
+
+
+class Rows(Record):
+    rows: Sequence[Row]
+
+
+class Report(Rows):
+    """The last rows, and what the reader needs for its next request."""
+
+    life: str
+    number: Natural
+    whole: bool
+    """The report has all processes, and not only the changed ones."""
+    gone: Sequence[Pid]
+    booted: float
+
+
+class ListRows(Request[Report], kind="processes"):
+    """Send the rows that have changed since an earlier report; some may come as parts."""
+
+    life: str
+    since: Natural
+    missed: PidOrZero = 0
+    """A process that the reader has not found, for which a recent scan may be too old."""

@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""/proc on a kernel without the feature `mounts`: local entries are links to the kernel's own."""
+
+from __future__ import annotations
+
+import functools
+import os
+
+from ssi.node.base import fuse
+from ssi.node.base.caller import MAX_PID
+from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.objects.mount import PROC
+from ssi.node.services.procfs.inodes import LINK, local_node
+from ssi.node.services.procfs.tree import LONG_S, Tree
+
+_FIRST_PID = local_node("0")
+
+
+def _find_name(number: int) -> str | None:
+    """Return the name of a local entry, also of an entry that an earlier ssid has shown."""
+    if 0 <= number - _FIRST_PID <= MAX_PID:
+        return str(number - _FIRST_PID)
+    return _list_names().get(number)
+
+
+@functools.cache
+def _list_names() -> dict[int, str]:
+    return {local_node(name): name for name in os.listdir("/proc") if not name.isdigit()}
+
+
+def _describe(name: str) -> Attributes:
+    return Attributes(local_node(name), LINK, len(f"{PROC.behind}/{name}"))
+
+
+class StockTree(Tree):
+    """The cluster's /proc by the means of a stock kernel."""
+
+    async def answer(self, request: Request) -> bytes:
+        """Return the body of the answer; raises OSError."""
+        name = _find_name(request.node)
+        if name and request.op == Op.READLINK:
+            return f"{PROC.behind}/{name}".encode()
+        if name and request.op == Op.GETATTR:
+            return fuse.pack_attributes(_describe(name), LONG_S)
+        if request.op == Op.OPEN:
+            return fuse.pack_open(0, fuse.DIRECT_IO)  # most files have no size
+        return await super().answer(request)
+
+    def _local(self, name: str, name_s: float) -> Entry:
+        if not name.isdigit():
+            os.lstat(f"/proc/{name}")
+            _list_names()[local_node(name)] = name  # a module may add an entry
+        return Entry(_describe(name), name_s, LONG_S)

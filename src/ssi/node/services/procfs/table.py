@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The processes that the other nodes have reported."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import logging
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterator
+
+from ssi.common.errors import SsiError
+from ssi.node.base.processes import HZ
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.services.procfs.rows import ListRows, Report, Row, Rows
+
+logger = logging.getLogger(__name__)
+
+FRESH_S = 0.25
+"""ssid does not repeat a request within this time, except for a process that the table lacks."""
+
+SILENT_S = 2.0
+"""A listing waits so long for a node that does not answer."""
+
+
+@dataclasses.dataclass(slots=True)
+class _Known:
+    """A node's last report."""
+
+    life: str = ""
+    number: int = 0
+    booted: float = 0.0
+    rows: dict[int, Row] = dataclasses.field(default_factory=dict)
+
+
+def _booted() -> float:
+    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+OnChange = Callable[[Collection[int]], Awaitable[None]]
+
+
+class Table:
+    """All rows of the living nodes but this one."""
+
+    def __init__(self, cluster: Cluster, ics: Ics) -> None:
+        self._cluster = cluster
+        self._ics = ics
+        self._known: dict[int, _Known] = {}
+        self._asked = 0.0
+        self._refreshing: asyncio.Task[None] | None = None
+
+    @property
+    def others(self) -> frozenset[int]:
+        """The living nodes but this one."""
+        return self._cluster.state.view.alive - {self._cluster.node}
+
+    def find(self, pid: int) -> tuple[int, Row] | None:
+        """Return a process's node and row; None if no other node has the process."""
+        for node in self.others:
+            if row := self._known[node].rows.get(pid) if node in self._known else None:
+                return node, row
+        return None
+
+    def __iter__(self) -> Iterator[int]:
+        """Yield the PID of each foreign process once."""
+        seen: set[int] = set()
+        for node in self.others & self._known.keys():
+            rows = self._known[node].rows.keys()
+            yield from rows - seen
+            seen |= rows
+
+    def shift_of(self, node: int) -> int:
+        """Return by how many ticks `node` was booted after this one; negative for before."""
+        return round((self._known[node].booted - _booted()) * HZ)
+
+    async def refresh(self, on_change: OnChange) -> None:
+        """Update the table, and pass the changed PIDs to `on_change` before returning."""
+        if self._refreshing is None:
+            if time.monotonic() - self._asked < FRESH_S:
+                return
+            self._refreshing = self._begin_refresh(on_change, 0)
+        # A cancelled caller must not cancel the request that other callers wait for.
+        await asyncio.shield(self._refreshing)
+
+    async def refresh_for(self, pid: int, on_change: OnChange) -> None:
+        """Like `refresh`, but the table then has process `pid`, however young the process is.
+
+        A program takes a PID file for stale if /proc lacks the PID.
+        """
+        while self._refreshing and not self.find(pid):
+            await asyncio.shield(self._refreshing)
+            await asyncio.sleep(0)  # lets _end_refresh run
+        if not self.find(pid):
+            self._refreshing = self._begin_refresh(on_change, pid)
+        await self.refresh(on_change)
+
+    def _begin_refresh(self, on_change: OnChange, missed: int) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._ask_all(on_change, missed))
+        task.add_done_callback(self._end_refresh)
+        return task
+
+    def _end_refresh(self, _: asyncio.Task[None]) -> None:
+        self._refreshing = None
+
+    async def _ask_all(self, on_change: OnChange, missed: int) -> None:
+        changed: set[int] = set()
+        for node in self._known.keys() - self.others:
+            changed |= self._known.pop(node).rows.keys()
+        for found in await asyncio.gather(*(self._ask(node, missed) for node in self.others)):
+            changed |= set(found)
+        self._asked = time.monotonic()
+        if changed:
+            await on_change(changed)
+
+    async def _ask(self, node: int, missed: int) -> Collection[int]:
+        """Ask one node; return the PIDs of the changed processes."""
+        known = self._known.get(node, _Known())
+        request = ListRows(known.life, known.number, missed)
+        rows: list[Row] = []
+        try:
+            async with asyncio.timeout(SILENT_S), self._ics.call(node, request) as stream:
+                stream.finish()
+                while part := await stream.receive(Rows):
+                    rows += part.rows
+                answer = await stream.answer()
+            return self._take(node, known, rows, answer)
+        except (SsiError, TimeoutError) as error:
+            reason = str(error) or f"no answer within {SILENT_S:.0f} s"
+            logger.warning("node%d does not report its processes: %s", node, reason)
+            return ()
+
+    def _take(self, node: int, known: _Known, parts: list[Row], report: Report) -> Collection[int]:
+        new = {row.pid: row for row in [*parts, *report.rows]}
+        gone = set(report.gone)
+        if report.whole:
+            gone = known.rows.keys() - new.keys()
+        changed = {pid for pid, row in new.items() if known.rows.get(pid) != row} | gone
+        remaining = {pid: row for pid, row in known.rows.items() if pid not in gone}
+        self._known[node] = _Known(report.life, report.number, report.booted, remaining | new)
+        return changed

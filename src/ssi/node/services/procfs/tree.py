@@ -1,0 +1,326 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The contents of /proc for each caller: the kernel's own entries, and foreign processes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import stat
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from pathlib import Path
+
+from ssi.node.base import fuse
+from ssi.node.base.caller import MAX_PID
+from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fusechannel import answer_by
+from ssi.node.base.pids import RANGE
+from ssi.node.base.processes import HZ
+from ssi.node.objects.ipc.tables import TABLES
+from ssi.node.objects.mount import CONTROL
+from ssi.node.process.location import Locator
+from ssi.node.services.procfs.control import Control
+from ssi.node.services.procfs.files import Files
+from ssi.node.services.procfs.inodes import (
+    CANTMOVE,
+    DIRECTORY,
+    FILES,
+    GOTO,
+    LINK,
+    NAMES,
+    NAMESPACES,
+    SYSTEM,
+    SYSVIPC,
+    TABLE,
+    ControlPlace,
+    Place,
+    control_of,
+    is_number,
+    link_of,
+    local_node,
+    place_of,
+    system_node,
+    system_of,
+)
+from ssi.node.services.procfs.readings import Readings
+from ssi.node.services.procfs.rows import Row
+from ssi.node.services.procfs.system import System
+from ssi.node.services.procfs.table import Table
+
+LONG_S = 3600.0
+SHORT_S = 1.0
+"""A process that has ended may seem to be there for so long, unless /proc is listed."""
+
+CLUSTER, LOCAL = 0, 1
+"""Handles of directories, which select the contents of the root's listing."""
+
+OPT_OUT = b"SSI_PROC=local"
+SLOW_S = 1.0
+
+PIDS = 1 << 32
+"""The offset of PID 0 in a listing of the root. The system's entries come before."""
+
+Notify = Callable[[list[bytes]], Awaitable[None]]
+
+
+def _read_environment(thread: int) -> bytes:
+    return Path(f"/proc/{thread}/environ").read_bytes()
+
+
+async def _wants_local(request: Request) -> bool:
+    """Return whether the caller has opted out."""
+    if not request.pid:
+        return False
+    # Another thread of the caller may keep the memory locked while the root is blocked.
+    reading = asyncio.get_running_loop().run_in_executor(None, _read_environment, request.pid)
+    with contextlib.suppress(OSError, TimeoutError):
+        async with asyncio.timeout(SLOW_S):
+            return OPT_OUT in (await reading).split(b"\0")
+    return False
+
+
+class Tree:
+    """Answers the kernel's requests."""
+
+    def __init__(
+        self, table: Table, files: Files, system: System, locator: Locator,
+        control: Control, notify: Notify, *, restarted: bool,
+    ) -> None:  # fmt: skip
+        """`restarted`: the kernel may have cached an earlier ssid's answers."""
+        self._table = table
+        self._files = files
+        self._system = system
+        self._locator = locator
+        self._control = control
+        self._notify = notify
+        self._restarted = restarted
+        self._readings = Readings()
+        self._sizes: dict[Place, int] = {}
+        """The sizes of the files of TABLE that the kernel may have cached."""
+        self._modes: dict[str, int] = {}
+        self._answer = answer_by({
+            Op.LOOKUP: self._answer_lookup, Op.GETATTR: self._answer_getattr,
+            Op.READLINK: self._read_link, Op.READ: self._answer_read, Op.OPENDIR: self._open,
+            Op.READDIRPLUS: self._list,
+        })  # fmt: skip
+
+    async def answer(self, request: Request) -> bytes:
+        """Return the body of the answer; raises OSError."""
+        place = control_of(request.node)
+        if place and request.op in self._control.answers:
+            return await self._control.answers[request.op](request, place)
+        return await self._answer(request)
+
+    async def _answer_lookup(self, request: Request) -> bytes:
+        place = place_of(request.node)
+        if place and not place.name and request.name not in NAMES:
+            # ps looks for a `ctty` in every directory.
+            return fuse.pack_nothing(LONG_S)
+        return (await self._look_up(request)).pack()
+
+    async def _answer_getattr(self, request: Request) -> bytes:
+        return fuse.pack_attributes(*await self._stat(request))
+
+    async def _answer_read(self, request: Request) -> bytes:
+        return await self._readings.read(request, lambda: self._read(request))
+
+    async def _read_link(self, request: Request) -> bytes:
+        place, node, _ = self._find(request.node)
+        if place.name in {GOTO, CANTMOVE}:
+            return link_of(place, request.pid)
+        return await self._files.read(node, place, request.uid)
+
+    async def _open(self, request: Request) -> bytes:
+        local = request.node == fuse.ROOT and await _wants_local(request)
+        return fuse.pack_open(LOCAL if local else CLUSTER)
+
+    # -- processes -------------------------------------------------------------------------------
+
+    def _is_local(self, pid: int) -> bool:
+        if pid in self._locator.arriving:
+            return True
+        return pid not in self._locator.hidden and Path(f"/proc/{pid}").exists()
+
+    async def _refresh(self) -> None:
+        await self._table.refresh(self._tell)
+
+    def _find(self, number: int) -> tuple[Place, int, Row]:
+        """Return the place with this number, and the node and row of its process."""
+        place = place_of(number)
+        found = self._table.find(place.pid) if place else None
+        if place is None or found is None:
+            raise ProcessLookupError(errno.ESRCH, "the process has ended")
+        return place, *found
+
+    def _render(self, place: Place, node: int, row: Row) -> bytes:
+        """Return a file of TABLE; the kernel may cache it from now on."""
+        data = row.render(place.name, node, self._table.shift_of(node))
+        self._sizes[place] = len(data)
+        return data
+
+    async def _tell(self, changed: Collection[int]) -> None:
+        """Invalidate or update the kernel's cache of the changed processes."""
+        notices = []
+        for pid in changed:
+            found = self._table.find(pid)
+            for place in (Place(pid, name) for name in TABLE):
+                size = self._sizes.get(place)
+                if size is None and not self._restarted:
+                    continue
+                data = self._render(place, *found) if found else b""
+                if size is not None and found and len(data) >= size:
+                    notices.append(fuse.pack_store(place.node, data))
+                else:
+                    notices.append(fuse.pack_inval(place.node))
+                    self._sizes.pop(place, None)
+        self._restarted = False
+        await self._notify(notices)
+
+    # -- attributes ------------------------------------------------------------------------------
+
+    def _local(self, name: str, name_s: float) -> Entry:
+        if name.isdigit():
+            mode = DIRECTORY
+        elif name in self._modes:
+            mode = self._modes[name]
+        else:
+            mode = self._modes[name] = os.lstat(f"/proc/{name}").st_mode
+        attributes = Attributes(local_node(name), mode, flags=fuse.ELSEWHERE)
+        return Entry(attributes, name_s, LONG_S)
+
+    def _foreign(self, place: Place, node: int, row: Row) -> Entry:
+        """Return the entry for a place of a foreign process."""
+        began = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+        # Unlike the start time in stat, this time can be before this node's boot.
+        ticks = row.start + self._table.shift_of(node)
+        size, flags = 0, fuse.UNSIZED if stat.S_ISREG(place.mode) else 0
+        name_s, attributes_s = LONG_S if place.number < 0 else 0.0, 0.0
+        if not place.name:
+            name_s = attributes_s = SHORT_S
+        elif place.is_tabled:
+            size, flags, attributes_s = len(self._render(place, node, row)), 0, LONG_S
+        attributes = Attributes(
+            place.node, place.mode, size, row.memory.uid, row.memory.gid,
+            max(0, int(began + ticks / HZ)) * fuse.NANO, flags,
+        )  # fmt: skip
+        return Entry(attributes, name_s, attributes_s, row.start)
+
+    async def _look_up(self, request: Request) -> Entry:
+        name = request.name
+        if request.node == fuse.ROOT and name == CONTROL:
+            return self._control.entry_of(ControlPlace())
+        if request.node == fuse.ROOT:
+            return await self._look_up_in_root(request, name)
+        if system_of(request.node) == SYSVIPC:
+            if f"{SYSVIPC}/{name}" not in TABLES:
+                raise FileNotFoundError(errno.ENOENT, name)
+            number = system_node(f"{SYSVIPC}/{name}")
+            return Entry(Attributes(number, FILES, flags=fuse.UNSIZED))
+        directory, node, row = self._find(request.node)
+        place = directory.child(name)
+        if place.number >= 0 and not place.below:
+            # Only the process's node knows which descriptors, threads and namespaces exist.
+            above = Place(place.pid, place.name)
+            last = place.path.rpartition("/")[2]
+            if last not in await self._files.list(node, above, request.uid):
+                raise FileNotFoundError(errno.ENOENT, name)
+        return self._foreign(place, node, row)
+
+    async def _look_up_in_root(self, request: Request, name: str) -> Entry:
+        if name in {*SYSTEM, SYSVIPC}:
+            if await _wants_local(request):
+                return self._local(name, 0.0)
+            if name == SYSVIPC:
+                return Entry(Attributes(system_node(name), DIRECTORY))
+            return Entry(Attributes(system_node(name), FILES, flags=fuse.UNSIZED))
+        if not is_number(name):
+            return self._local(name, LONG_S)
+        pid = int(name)
+        if self._is_local(pid):
+            return self._local(name, 0.0 if pid in self._locator.arriving else SHORT_S)
+        if RANGE <= pid <= MAX_PID:
+            await self._table.refresh_for(pid, self._tell)
+            found = self._table.find(pid)
+            # While a body is starting, /proc shows its ghost.
+            if found or self._locator.is_ghost(pid):
+                return self._foreign(Place(pid), *found) if found else self._local(name, 0.0)
+        raise FileNotFoundError(errno.ENOENT, name)
+
+    async def _stat(self, request: Request) -> tuple[Attributes, float]:
+        if request.node == fuse.ROOT:
+            return Attributes(fuse.ROOT, DIRECTORY), LONG_S
+        if name := system_of(request.node):
+            mode = DIRECTORY if name == SYSVIPC else FILES
+            return Attributes(request.node, mode, mtime_ns=time.time_ns()), 0.0
+        place, node, row = self._find(request.node)
+        if not place.name:
+            await self._refresh()
+            place, node, row = self._find(request.node)
+        entry = self._foreign(place, node, row)
+        return entry.attributes, entry.attributes_s
+
+    # -- content ---------------------------------------------------------------------------------
+
+    async def _read(self, request: Request) -> bytes:
+        if name := system_of(request.node):
+            return await self._system.read(name)
+        place, node, row = self._find(request.node)
+        if place.is_tabled:
+            return self._render(place, node, row)
+        return await self._files.read(node, place, request.uid)
+
+    async def _list(self, request: Request) -> bytes:
+        handle, offset, size = request.reading
+        if request.node == fuse.ROOT:
+            if offset == 0 and handle == CLUSTER:
+                await self._refresh()
+            return fuse.fill(self._list_root(offset, local=handle == LOCAL), size)
+        if system_of(request.node) == SYSVIPC:
+            tables = [(name.partition("/")[2], FILES) for name in TABLES]
+            return fuse.pack_listing(tables, request)
+        place, node, _ = self._find(request.node)
+        if not place.name:
+            names = [(name, mode) for name, mode in NAMES.items() if _exists(name)]
+        elif place.name == "task" and place.number >= 0:
+            names = [
+                (name, mode) for name, mode in NAMES.items()
+                if name not in {"fd", "fdinfo", "ns", "task", "where", GOTO, CANTMOVE}
+            ]  # fmt: skip
+        else:
+            found = await self._files.list(node, place, request.uid)
+            mode = {"task": DIRECTORY, "fdinfo": FILES}.get(place.name, LINK)
+            names = [
+                (name, mode) for name in found
+                if name.isdigit() or name in NAMESPACES
+            ]  # fmt: skip
+        return fuse.pack_listing(names, request)
+
+    def _list_root(self, offset: int, *, local: bool) -> Iterator[bytes]:
+        """Yield the names behind `offset`, first the system's, then PIDs in their order."""
+        names = sorted(os.listdir("/proc"))
+        others = [".", "..", *(name for name in names if not name.isdigit())]
+        for number, name in enumerate(others[offset:] if offset < PIDS else [], offset + 1):
+            if name in {".", "..", *SYSTEM, SYSVIPC}:
+                yield fuse.pack_listed(name, number, FILES if name in SYSTEM else DIRECTORY)
+                continue
+            with contextlib.suppress(FileNotFoundError):
+                yield fuse.pack_listed(name, number, self._local(name, LONG_S))
+        arriving = self._locator.arriving
+        hidden = set(self._locator.hidden).difference(arriving)
+        here = {int(name) for name in names if name.isdigit()} - hidden
+        for pid in sorted(here if local else here.union(self._table)):
+            if PIDS + pid < offset:
+                continue
+            if pid in here:
+                entry = self._local(str(pid), 0.0 if pid in arriving else SHORT_S)
+            elif found := self._table.find(pid):
+                entry = self._foreign(Place(pid), *found)
+            else:
+                continue
+            yield fuse.pack_listed(str(pid), PIDS + pid + 1, entry)
+
+
+def _exists(name: str) -> bool:
+    return Path("/proc/self", name).exists() or name in {"cwd", "exe", "root", GOTO, CANTMOVE}

@@ -1,0 +1,175 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A running command: a transport carries its streams, and signals to its process group."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import itertools
+import os
+import signal
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from ssi.node.base.smallfiles import write_bytes
+from ssi.node.base.waiting import wait_at_most
+from ssi.node.userland.launcher import Launcher, Program
+from ssi.node.userland.stdio import Input, Output, Streams, make_pipes
+
+HANG_UP_S = 5.0
+"""From SIGHUP to SIGKILL, when no caller waits for the command any more."""
+
+Sink = Callable[[str, bytes], Awaitable[None]]
+"""Takes bytes of the output of that name; waits while the receiver does not use them."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Child:
+    """A process that was started: the leader of a group, and how to wait for its end."""
+
+    pid: int
+    wait: Callable[[], Awaitable[int]]
+    """Returns the status: negative for a signal."""
+
+
+Start = Callable[[Sequence[int]], Awaitable[Child]]
+"""Starts a process with the given descriptors, numbered from 0; raises OSError."""
+
+
+def start_in_ramdisk(
+    argv: Sequence[str], environment: Mapping[str, str], *, session: bool = True
+) -> Start:
+    """Return a function that starts a program of the ramdisk, optionally in a new session."""
+
+    async def start(fds: Sequence[int]) -> Child:
+        stdin, stdout, stderr = fds
+        process = await asyncio.create_subprocess_exec(
+            *argv, stdin=stdin, stdout=stdout, stderr=stderr, env=environment,
+            start_new_session=session,
+        )  # fmt: skip
+        # Unlike the daemons, the command may take much memory; the OOM killer may then kill it.
+        with contextlib.suppress(OSError):
+            write_bytes(f"/proc/{process.pid}/oom_score_adj", b"0")
+        return Child(process.pid, process.wait)
+
+    return start
+
+
+PREFIX = "command."
+_numbers = itertools.count(time.time_ns())
+
+
+def start_in_userland(launcher: Launcher, program: Program) -> Start:
+    """Return a function that starts a program through the launcher."""
+
+    async def start(fds: Sequence[int]) -> Child:
+        key = f"{PREFIX}{next(_numbers)}"
+        pid = await launcher.start(key, program, fds)
+
+        async def wait() -> int:
+            status = os.waitstatus_to_exitcode(await launcher.wait(key))
+            launcher.forget(key)
+            return status
+
+        return Child(pid, wait)
+
+    return start
+
+
+async def forget_orphans(launcher: Launcher) -> None:
+    """Forget the previous ssid's commands as they end: no caller waits for them."""
+    began = next(_numbers)
+    await launcher.wait_connected()
+    async with asyncio.TaskGroup() as group:
+        for key in launcher.keys:
+            if _is_before(key, began):
+                group.create_task(_forget(launcher, key))
+
+
+def _is_before(key: str, began: int) -> bool:
+    return key.startswith(PREFIX) and int(key.removeprefix(PREFIX)) < began
+
+
+async def _forget(launcher: Launcher, key: str) -> None:
+    await launcher.wait(key)
+    launcher.forget(key)
+
+
+class Command:
+    """One command, run once."""
+
+    def __init__(self, sink: Sink, used: Callable[[int], Awaitable[None]]) -> None:
+        """`used` is called with the number of input bytes that the command has taken."""
+        self._sink = sink
+        self._used = used
+        self._stdin: asyncio.Queue[bytes] = asyncio.Queue()
+        self._child: Child | None = None
+        self._ended = False
+        self._early: list[int] = []
+        self.taken = 0
+        """Bytes of standard input that the command had read at its end."""
+
+    def feed(self, data: bytes) -> None:
+        """Queue bytes for the command's standard input; empty `data` ends the input."""
+        self._stdin.put_nowait(data)
+
+    def kill(self, number: int) -> None:
+        """Send a signal to the command's process group."""
+        if self._child is None:
+            self._early.append(number)
+        elif not self._ended:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._child.pid, number)
+
+    async def run(self, start: Start, streams: Streams | None = None) -> int:
+        """Run the command to its end, with `streams` or pipes; return the status as a shell does.
+
+        Cancellation sends SIGHUP, then SIGKILL if the command stays. Raises OSError if the command
+        cannot be started.
+        """
+        with contextlib.closing(streams or make_pipes()) as ends:
+            try:
+                self._child = await start(ends.theirs)
+            finally:
+                ends.close_theirs()
+            try:
+                return await self._follow(self._child, ends.stdin, ends.outputs)
+            except asyncio.CancelledError:
+                await self._hang_up(self._child)
+                raise
+
+    async def _follow(self, child: Child, stdin: Input, outputs: Mapping[str, Output]) -> int:
+        for number in self._early:
+            self.kill(number)
+        async with asyncio.TaskGroup() as group:
+            feeding = group.create_task(self._pump_in(stdin))
+            for name, output in outputs.items():
+                group.create_task(self._pump_out(name, output))
+            status = await child.wait()
+            self._ended = True
+            self.taken = stdin.taken
+            feeding.cancel()
+            for output in outputs.values():
+                output.end()
+        return status if status >= 0 else 128 - status
+
+    async def _hang_up(self, child: Child) -> None:
+        self.kill(signal.SIGHUP)
+        self.kill(signal.SIGCONT)  # a stopped process could not act on SIGHUP
+        try:
+            if await wait_at_most(HANG_UP_S, child.wait()):
+                self._ended = True
+        finally:
+            self.kill(signal.SIGKILL)
+            await child.wait()
+
+    async def _pump_in(self, stdin: Input) -> None:
+        while data := await self._stdin.get():
+            await stdin.write(data)
+            await self._used(len(data))
+        stdin.end()
+
+    async def _pump_out(self, name: str, output: Output) -> None:
+        while data := await output.read():
+            await self._sink(name, data)

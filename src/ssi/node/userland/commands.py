@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Commands that the host runs in this node (`ssi exec`)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import signal
+
+from ssi.common import packets
+from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.packets import Kind, Packet, Used
+from ssi.common.streams import Credit
+from ssi.common.wire import Message, get_flag, get_int, get_object, get_text
+from ssi.node.userland.command import Command, Start, start_in_ramdisk, start_in_userland
+from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
+from ssi.node.userland.root import USERLAND, is_mounted
+from ssi.node.userland.stdio import Streams, make_pipes, make_terminal
+from ssi.node.userland.streamline import StreamLine
+
+logger = logging.getLogger(__name__)
+
+ENVIRONMENT = {
+    "HOME": "/root",
+    "LANG": "C.UTF-8",
+    "LOGNAME": "root",
+    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    "SHELL": "/bin/bash",
+    "USER": "root",
+}
+
+OUTPUTS = {"stdout": Kind.STDOUT, "stderr": Kind.STDERR}
+
+MAX_ARGV_BYTES = 4 * 1024 * 1024
+"""Bytes of a command's arguments; Linux takes half of that."""
+
+MAX_LINES = 10_000
+
+
+class _Running:
+    """A command and its state on the stream line."""
+
+    def __init__(self, number: int, line: StreamLine) -> None:
+        self.number = number
+        self.arguments = bytearray()
+        self.credits = {kind: Credit(packets.WINDOW) for kind in OUTPUTS.values()}
+        self.command = Command(self._send, self._give_credit)
+        self.streams: Streams | None = None
+        self.task: asyncio.Task[None] | None = None
+        self._used = Used()
+        self._line = line
+
+    def on_packet(self, packet: Packet) -> None:
+        """Handle a packet from the command's client."""
+        match packet.kind:
+            case Kind.STDIN:
+                self.command.feed(packet.data)
+            case Kind.CREDIT:
+                stream, count = packets.parse_credit(packet)
+                if stream in self.credits:
+                    self.credits[Kind(stream)].add(count)
+            case Kind.SIGNAL:
+                number, _ = packets.parse_numbers(packet)
+                if 0 < number < signal.NSIG:
+                    self.command.kill(number)
+                if number == signal.SIGHUP and self.streams:
+                    self.streams.hang_up()  # bash misses a signal that comes just before its read
+            case Kind.SIZE if self.streams:
+                self.streams.resize(*packets.parse_numbers(packet))
+
+    async def _send(self, name: str, data: bytes) -> None:
+        kind = OUTPUTS[name]
+        await self.credits[kind].take(len(data))
+        await self._line.send(Packet(kind, self.number, data).encode())
+
+    async def _give_credit(self, count: int) -> None:
+        if given := self._used.add(count):
+            self._line.post(packets.encode_credit(Kind.STDIN, given, self.number))
+
+
+class Commands:
+    """All commands that run for the host."""
+
+    def __init__(self, line: StreamLine, launcher: Launcher, group: asyncio.TaskGroup) -> None:
+        self._line = line
+        self._launcher = launcher
+        self._group = group
+        self._running: dict[int, _Running] = {}
+        line.on_packet = self._on_packet
+        line.on_begin = self._hang_up
+        line.begin()
+
+    def _hang_up(self) -> None:
+        for running in self._running.values():
+            if running.task:
+                running.task.cancel()
+        self._running.clear()
+
+    def _on_packet(self, packet: Packet) -> None:
+        try:
+            self._take(packet)
+        except ProtocolError as error:
+            running = self._running.pop(packet.number, None)
+            if running and running.task:
+                running.task.cancel()
+            self._end(packet.number, None, f"refused: {error}")
+
+    def _take(self, packet: Packet) -> None:
+        if packet.kind is Kind.ARGV:
+            running = self._running.get(packet.number)
+            if running is None:
+                running = self._running[packet.number] = _Running(packet.number, self._line)
+            running.arguments += packet.data
+            if len(running.arguments) > MAX_ARGV_BYTES:
+                raise ProtocolError("the command's arguments are too long")
+        # None: the command ended while this packet was under way.
+        elif running := self._running.get(packet.number):
+            if packet.kind is Kind.RUN:
+                self._start(running, packets.parse_object(packet))
+            else:
+                running.on_packet(packet)
+
+    def _start(self, running: _Running, options: Message) -> None:
+        if running.task:
+            raise ProtocolError("the command runs already")
+        argv = packets.parse_argv(bytes(running.arguments))
+        running.arguments.clear()
+        running.task = self._group.create_task(self._run(running, argv, options))
+
+    async def _run(self, running: _Running, argv: list[str], options: Message) -> None:
+        status, why = None, ""
+        try:
+            start = self._prepare(argv, options)
+            running.streams = _make_streams(options)
+            status = await running.command.run(start, running.streams)
+        except SsiError as error:
+            why = str(error)
+        except OSError as error:
+            status, why = 127, f"{argv[0]}: {error.strerror}"
+        except Exception:
+            logger.exception("command %s", argv[:1])
+            why = "an error in the node daemon; see `ssi logs`"
+        running.streams = None
+        if self._running.pop(running.number, None):
+            self._end(running.number, status, why, taken=running.command.taken)
+
+    def _prepare(self, argv: list[str], options: Message) -> Start:
+        environment, session = ENVIRONMENT, True
+        if "terminal" in options:
+            environment = {**ENVIRONMENT, "TERM": get_text(get_object(options, "terminal"), "name")}
+            # setsid creates the session, so that the terminal becomes the controlling terminal.
+            argv, session = ["setsid", "-c", "--", *argv], False
+        if get_flag(options, "ramdisk"):
+            return start_in_ramdisk(argv, environment, session=session)
+        if not is_mounted(USERLAND):
+            raise SsiError("the root is not mounted yet")
+        program = Program(
+            argv, environment, cwd=ENVIRONMENT["HOME"], session=session,
+            group=LEADS if session else STAYS,
+        )  # fmt: skip
+        return start_in_userland(self._launcher, program)
+
+    def _end(self, number: int, status: int | None, why: str, *, taken: int = 0) -> None:
+        result = {"status": status, "why": why, "taken": taken}
+        self._line.post(packets.encode_object(Kind.ENDED, result, number))
+
+
+def _make_streams(options: Message) -> Streams:
+    if "terminal" in options:
+        terminal = get_object(options, "terminal")
+        rows, columns = (get_int(terminal, key, 0, MAX_LINES) for key in ("rows", "columns"))
+        return make_terminal(rows, columns, chunk=packets.CHUNK)
+    return make_pipes(chunk=packets.CHUNK, counted=get_flag(options, "counted"))

@@ -1,0 +1,406 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The launcher's client: all jobs that are started in the userland, and their exit statuses.
+
+native/launcher/ has the other side and the packets. The launcher outlives ssid, and
+reports its earlier jobs as soon as ssid connects.
+"""
+
+from __future__ import annotations
+
+import array
+import asyncio
+import contextlib
+import dataclasses
+import enum
+import logging
+import os
+import socket
+import struct
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.node.base.peer import read_peer
+from ssi.node.base.processes import is_ending, reap, start_process
+from ssi.node.base.waiting import wait_until
+from ssi.node.userland.root import SYSROOT, USERLAND
+
+logger = logging.getLogger(__name__)
+
+PROGRAM = SYSROOT / "usr/lib/ssi/launcher"
+SOCKET = Path("/run/ssi/launcher.sock")
+CONNECT_S = 30.0
+ENDS_S = 3.0
+"""Orphans that have ended keep their PIDs until the ramdisk's init polls, once a second."""
+AGAIN_S = 1.0
+MAX_KEY = 63
+MAX_PACKET = 4096
+LOST = 255
+
+LISTENER = "listener"
+"""The descriptor kept under this key is the userland filter's listener."""
+
+_HEAD = struct.Struct("=I64s")
+_ADOPT = struct.Struct("=I64si")
+_START = struct.Struct("=I64siQQIIIIIiIiIIIIII")
+_REPLY = struct.Struct("=I64sii")
+
+
+class _Request(enum.IntEnum):
+    START = 1
+    FORGET = 2
+    KEEP = 3
+    END = 4
+    ADOPT = 5
+
+
+class _Reply(enum.IntEnum):
+    STARTED = 1
+    ENDED = 2
+    KEPT = 3
+    LISTED = 4
+    CHANGED = 5
+
+
+class _Flag(enum.IntFlag):
+    SESSION = 1
+    NO_NEW_PRIVILEGES = 2
+    VISITORS = 4
+    IN_PLACE = 8
+    NAMED = 16
+
+
+UNLIMITED = 2**64 - 1
+
+STAYS, LEADS = -1, 0
+"""Process groups: the launcher's group, and a new group."""
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Program:
+    """A program to be started, and its credentials."""
+
+    argv: Sequence[str]
+    """Empty for a stand-in, whose only descriptor is its listening socket."""
+    environment: Mapping[str, str]
+    cwd: str = "/"
+    uid: int = 0
+    gid: int = 0
+    groups: Sequence[int] = ()
+    umask: int = 0o22
+    nice: int = 0
+    pid: int = 0
+    """The PID that the process must have; 0 for any."""
+    effective: tuple[int, int] | None = None
+    """Effective user and group, if they differ from the real IDs."""
+    session: bool = True
+    """Whether the process leads a session of its own."""
+    group: int = LEADS
+    """The group that the process joins, within the launcher's session; see STAYS and LEADS."""
+    blocked: int = 0
+    ignored: int = 0
+    """Signals: bit n-1 for signal n."""
+    limits: Sequence[tuple[int, int]] = ()
+    """Resource limits by number, soft and hard; empty for the launcher's limits."""
+    no_new_privileges: bool = False
+    visitors: bool = False
+    """A stand-in below which `cwd` is /dev."""
+    death_signal: int = 0
+    """The signal that the process gets when its parent ends."""
+    named: bool = False
+    """Whether the first argument is the program's path, and only the others are its argv."""
+
+
+@dataclasses.dataclass(slots=True)
+class _Job:
+    pid: int
+    status: int | None = None
+    """The status from waitpid; None while the job runs."""
+    change: int | None = None
+    """The status of the job's last stop or continuation."""
+
+
+def _pack_start(
+    key: str, program: Program, numbers: Sequence[int], flags: int = 0
+) -> tuple[bytes, bytes]:
+    """Return the packet and the details."""
+    uid, gid = program.effective or (program.uid, program.gid)
+    strings = [*program.argv, *(f"{k}={v}" for k, v in program.environment.items()), program.cwd]
+    if program.session:
+        flags |= _Flag.SESSION
+    if program.no_new_privileges:
+        flags |= _Flag.NO_NEW_PRIVILEGES
+    if program.visitors:
+        flags |= _Flag.VISITORS
+    if program.named:
+        flags |= _Flag.NAMED
+    packet = _START.pack(
+        _Request.START, key.encode(), program.pid, program.blocked, program.ignored, program.uid,
+        uid, program.gid, gid, program.umask, program.nice, flags, program.group,
+        program.death_signal, len(program.limits), len(program.groups), len(numbers),
+        len(program.argv), len(program.environment),
+    )  # fmt: skip
+    values = [value & UNLIMITED for limit in program.limits for value in limit]
+    details = (
+        array.array("Q", values).tobytes()
+        + array.array("I", program.groups).tobytes()
+        + array.array("I", numbers).tobytes()
+        + b"".join(os.fsencode(string) + b"\0" for string in strings)
+    )
+    return packet, details
+
+
+def check_program() -> None:
+    """Raise SsiError if the root, which must be mounted, has no launcher."""
+    if not PROGRAM.exists():
+        raise SsiError(
+            "the root has no launcher, as an older version has built it: `ssi start --fresh` "
+            "begins with a new copy",
+        )
+
+
+async def wait_freed(pid: int) -> bool:
+    """Wait until the PID is free; False if the PID's process is not ending."""
+    return is_ending(pid) and await wait_until(
+        lambda: not Path(f"/proc/{pid}").exists(), timeout_s=ENDS_S
+    )
+
+
+class Launcher:
+    """Starts programs in the userland; one connection, opened again if it breaks."""
+
+    def __init__(self, node: int, path: Path = SOCKET) -> None:
+        self._node = node
+        self._path = path
+        self._socket: socket.socket | None = None
+        self._jobs: dict[str, _Job] = {}
+        self._failed: dict[str, tuple[int, bool]] = {}
+        self._listed = False
+        self._changes = Changes()
+        self.kept: dict[str, int] = {}
+        """The descriptors that the launcher keeps for this or an earlier ssid; complete once
+        connected. The user of a descriptor removes the entry and owns the descriptor."""
+        self.on_change: Callable[[str, int], None] = lambda _key, _status: None
+        """Called when a job stops, continues or ends, and after connecting for each job that has
+        done so. The status is in waitpid's form."""
+        self.pid = 0
+        """The launcher's PID."""
+
+    async def run(self) -> None:
+        """Keep the launcher running, and connected, until cancelled."""
+        while True:
+            try:
+                await self._connect()
+            except SsiError as error:
+                logger.error("%s: %s", error, error.hint)
+                continue
+            await self.wait_gone()
+            logger.error("the launcher is gone")
+            await asyncio.sleep(AGAIN_S)
+
+    async def _connect(self) -> None:
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
+        if connection.connect_ex(os.fspath(self._path)):
+            started = start_process([str(PROGRAM), str(self._node), str(USERLAND), str(self._path)])
+            # No event announces the launcher's socket.
+            if not await wait_until(
+                lambda: not connection.connect_ex(os.fspath(self._path)), timeout_s=CONNECT_S
+            ):
+                raise SsiError(f"{PROGRAM} does not answer", hint="see /run/ssi/daemons.log")
+            # The launcher continues in a child of that process, and may answer before its end.
+            await wait_until(lambda: reap(started), timeout_s=CONNECT_S)
+        self._take(connection)
+        await self._changes.wait_for(lambda: self._listed or self._socket is None)
+
+    async def connect(self) -> None:
+        """Connect to a stand-in; raises OSError if the stand-in does not exist."""
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
+        connection.connect(os.fspath(self._path))
+        self._take(connection)
+        await self._changes.wait_for(lambda: self._listed or self._socket is None)
+
+    def _take(self, connection: socket.socket) -> None:
+        connection.setblocking(False)
+        self.pid = read_peer(connection).pid
+        self._socket = connection
+        self._listed = False
+        asyncio.get_running_loop().add_reader(connection, self._read)
+
+    async def wait_connected(self) -> None:
+        """Wait until the launcher has reported its jobs and kept descriptors."""
+        await self._changes.wait_for(lambda: self._socket is not None and self._listed)
+
+    async def wait_gone(self) -> None:
+        """Wait until the launcher is gone, or ssid has closed the connection."""
+        await self._changes.wait_for(lambda: self._socket is None)
+
+    @property
+    def keys(self) -> set[str]:
+        """The keys of all jobs that run, or have ended and are not forgotten."""
+        return set(self._jobs)
+
+    def pid_of(self, key: str) -> int | None:
+        """Return the PID of the job that runs under `key`."""
+        job = self._jobs.get(key)
+        return job.pid if job and job.status is None else None
+
+    def job_of(self, key: str) -> tuple[int, int | None] | None:
+        """Return PID and status of the job under `key`; None if there is no such job."""
+        job = self._jobs.get(key)
+        return (job.pid, job.status) if job else None
+
+    def change_of(self, key: str) -> int | None:
+        """Return the status of the last stop or continuation of the job under `key`, if any."""
+        job = self._jobs.get(key)
+        return job.change if job else None
+
+    async def start(
+        self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None = None
+    ) -> int:
+        """Start `program` with `fds` as its descriptors, numbered from 0 or by `numbers`.
+
+        Returns the PID; if a job exists under `key` already, that job's PID. Raises OSError,
+        SsiError.
+        """
+        try:
+            return await self._start(key, program, fds, numbers)
+        except FileExistsError:
+            if not await wait_freed(program.pid):
+                raise
+        # Retry only once: the number may belong to a group or a session, and to no process.
+        return await self._start(key, program, fds, numbers)
+
+    async def _start(
+        self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None
+    ) -> int:
+        assert len(key) <= MAX_KEY
+        await self.wait_connected()
+        if key not in self._jobs:
+            self._failed.pop(key, None)
+            packet, strings = _pack_start(key, program, numbers or range(len(fds)))
+            self._send_start(packet, strings, fds)
+            await self._changes.wait_for(
+                lambda: key in self._jobs or key in self._failed or self._socket is None
+            )
+        if key in self._failed:
+            error, at_directory = self._failed.pop(key)
+            what = program.cwd if at_directory or not program.argv else program.argv[0]
+            raise OSError(error, os.strerror(error), what)
+        if key not in self._jobs:
+            raise SsiError("the launcher is gone")
+        return self._jobs[key].pid
+
+    async def become(self, program: Program, fds: Sequence[int], numbers: Sequence[int]) -> None:
+        """Make a stand-in execute `program`. The stand-in sends no more reports.
+
+        Raises OSError, SsiError.
+        """
+        packet, strings = _pack_start("", program, numbers, _Flag.IN_PLACE)
+        self._send_start(packet, strings, fds)
+        async with asyncio.timeout(CONNECT_S):
+            await self.wait_gone()
+
+    async def wait(self, key: str) -> int:
+        """Wait until the job under `key` has ended; return its status in waitpid's form."""
+        await self._changes.wait_for(lambda: self._status_of(key) is not None)
+        status = self._status_of(key)
+        assert status is not None
+        return status
+
+    def _status_of(self, key: str) -> int | None:
+        job = self._jobs.get(key)
+        return job.status if job else LOST << 8
+
+    def forget(self, key: str) -> None:
+        """Forget the ended job under `key`, so that the key may be used again."""
+        job = self._jobs.get(key)
+        if job and job.status is not None and self._socket:
+            del self._jobs[key]
+            with contextlib.suppress(ConnectionError):  # a stand-in has just ended
+                self._send(_HEAD.pack(_Request.FORGET, key.encode()))
+
+    def keep(self, key: str, fd: int) -> None:
+        """Make the launcher hand `fd` to each later ssid; this ssid keeps `fd` too."""
+        self._send(_HEAD.pack(_Request.KEEP, key.encode()), [fd])
+
+    def adopt(self, children: Mapping[str, int]) -> None:
+        """Notify a process that has become a stand-in again of all its children, by their keys."""
+        for key, pid in children.items():
+            self._jobs[key] = _Job(pid)
+            self._send(_ADOPT.pack(_Request.ADOPT, key.encode(), pid))
+        self._send(_ADOPT.pack(_Request.ADOPT, b"", 0))
+
+    def end(self) -> None:
+        """End a stand-in, unless the stand-in was killed."""
+        with contextlib.suppress(SsiError, ConnectionError):
+            self._send(_HEAD.pack(_Request.END, b""))
+
+    def _send_start(self, packet: bytes, details: bytes, fds: Sequence[int]) -> None:
+        if len(packet) + len(details) <= MAX_PACKET:
+            self._send(packet + details, fds)
+            return
+        file = os.memfd_create("start", os.MFD_CLOEXEC)
+        try:
+            os.write(file, details)
+            self._send(packet, [file, *fds])
+        finally:
+            os.close(file)
+
+    def _send(self, data: bytes, fds: Sequence[int] = ()) -> None:
+        if self._socket is None:
+            raise SsiError("the launcher is gone")
+        try:
+            socket.send_fds(self._socket, [data], list(fds))
+        except BlockingIOError:
+            # The launcher reads at once.
+            self._socket.setblocking(True)
+            try:
+                socket.send_fds(self._socket, [data], list(fds))
+            finally:
+                self._socket.setblocking(False)
+
+    def _read(self) -> None:
+        assert self._socket
+        try:
+            data, fds, _, _ = socket.recv_fds(self._socket, _REPLY.size, 1)
+        except BlockingIOError:
+            return
+        except ConnectionError:
+            data, fds = b"", []
+        if not data:
+            # The launcher was killed; its jobs continue, and their exit statuses are lost.
+            self.close()
+            return
+        kind, name, pid, status = _REPLY.unpack(data)
+        self._on_reply(_Reply(kind), name.rstrip(b"\0").decode(), pid, status, fds)
+        self._changes.notify()
+
+    def _on_reply(self, kind: _Reply, key: str, pid: int, status: int, fds: Sequence[int]) -> None:
+        match kind:
+            case _Reply.STARTED if pid < 0:
+                self._failed[key] = -pid, bool(status)
+            case _Reply.STARTED:
+                self._jobs[key] = _Job(pid)
+            case _Reply.CHANGED:
+                self._jobs[key] = _Job(pid, change=status)
+                self.on_change(key, status)
+            case _Reply.ENDED:
+                self._jobs[key] = _Job(pid, status)
+                self.on_change(key, status)
+            case _Reply.KEPT:
+                (self.kept[key],) = fds
+            case _Reply.LISTED:
+                self._listed = True
+
+    def close(self) -> None:
+        """Leave the launcher and its jobs to the next ssid."""
+        if self._socket is None:
+            return
+        asyncio.get_running_loop().remove_reader(self._socket)
+        self._socket.close()
+        self._socket = None
+        self._jobs.clear()
+        while self.kept:
+            os.close(self.kept.popitem()[1])
+        self._changes.notify()

@@ -1,0 +1,384 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The socket on which programs of the userland call this daemon; an applet answers each name.
+
+The socket's directory is bind-mounted in the userland (make-userland): when the daemon restarts,
+the directory stays and gets a new socket of the same name. Only the kernel's credentials identify a
+caller. No user gets more than a share of the connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import dataclasses
+import logging
+import posixpath
+import signal
+import socket
+from collections.abc import Awaitable, Callable, Mapping
+
+from ssi.common import frames
+from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.frames import Given, Reply
+from ssi.node.base.accepting import attend
+from ssi.node.base.complaints import Complaints
+from ssi.node.base.peer import Peer, read_peer
+from ssi.node.base.processes import is_ending
+from ssi.node.cluster.ics.lines import Lines
+
+logger = logging.getLogger(__name__)
+
+REQUEST_S = 5.0
+"""Time to send a request."""
+
+AGAIN_S = 0.1
+
+ROOT_SHARE = 4096
+USER_SHARE = 1024
+USERS_SHARE = 8192
+"""Connections at a time: of root, of one other user, of all other users together. A ghost has a
+connection as long as it lives. The sum is below the descriptor limit that ssi.node.main sets."""
+
+MAX_REPORTS = 4096
+"""Unread reports of one ghost."""
+
+MAX_SIGNAL = signal.NSIG - 1
+
+SOFTWARE = 70  # EX_SOFTWARE
+BUSY = 75  # EX_TEMPFAIL
+NOT_FOUND = 127  # as a shell has it
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Signal:
+    """A signal that the caller got and passes on."""
+
+    number: int
+
+
+class Inbox:
+    """A caller's input besides the request: standard input and signals."""
+
+    def __init__(self, give_credit: Callable[[int], None] = lambda _: None) -> None:
+        self._give_credit = give_credit
+        self._signals: collections.deque[Signal] = collections.deque()
+        self._input: collections.deque[bytes] = collections.deque()
+        self._reports: collections.deque[bytes] = collections.deque()
+        self._more = asyncio.Event()
+        self._free = frames.WINDOW
+        self._ended = False
+
+    def put(self, kind: int, data: bytes) -> None:
+        """Take one frame of the caller's, or raise ProtocolError."""
+        match kind:
+            case Given.STDIN if data and not self._ended:
+                self._free -= len(data)
+                if self._free < 0:
+                    raise ProtocolError("more standard input than there was credit for")
+                self._input.append(data)
+            case Given.END_OF_STDIN if not data and not self._ended:
+                self._ended = True
+                self._input.append(b"")
+            case Given.REPORT:
+                if len(self._reports) >= MAX_REPORTS:
+                    raise ProtocolError("more reports than can be read")
+                self._reports.append(data)
+            case Given.SIGNAL:
+                self._put_signal(frames.parse_number(data))
+            case _:
+                raise ProtocolError(f"a frame of kind {kind} with {len(data)} bytes")
+        self._more.set()
+
+    def _put_signal(self, number: int) -> None:
+        if not 1 <= number <= MAX_SIGNAL:
+            raise ProtocolError(f"signal {number}")
+        # A signal is pending only once, as in the kernel. So signals cannot fill ssid's memory.
+        if Signal(number) not in self._signals:
+            self._signals.append(Signal(number))
+
+    async def receive(self) -> bytes | Signal:
+        """Return the next signal, or else the next bytes; empty bytes are the end of input."""
+        # Ctrl-C must not wait behind unread input.
+        await self._wait_for(lambda: self._signals or self._input)
+        return self._signals.popleft() if self._signals else self._take_input()
+
+    async def receive_signal(self) -> Signal:
+        """Return the next signal, regardless of pending input."""
+        await self._wait_for(lambda: self._signals)
+        return self._signals.popleft()
+
+    async def receive_input(self) -> bytes:
+        """Return the next bytes, regardless of pending signals; empty at the end of input."""
+        await self._wait_for(lambda: self._input)
+        return self._take_input()
+
+    async def receive_report(self) -> bytes:
+        """Return the next report of a ghost."""
+        await self._wait_for(lambda: self._reports)
+        return self._reports.popleft()
+
+    async def _wait_for(self, has: Callable[[], object]) -> None:
+        while not has():
+            self._more.clear()
+            await self._more.wait()
+
+    def _take_input(self) -> bytes:
+        data = self._input.popleft()
+        if data:
+            self._free += len(data)
+            self._give_credit(len(data))
+        return data
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Request:
+    """A request, and the caller's credentials."""
+
+    argv: tuple[str, ...]
+    environment: Mapping[str, str]
+    cwd: str
+    umask: int
+    pid: int
+    uid: int
+    gid: int
+    groups: tuple[int, ...]
+    inbox: Inbox = dataclasses.field(default_factory=Inbox, repr=False, compare=False)
+
+    @property
+    def name(self) -> str:
+        """The applet's name."""
+        return posixpath.basename(self.argv[0])
+
+    async def receive(self) -> bytes | Signal:
+        """Return the next signal, or bytes of standard input, none at its end.
+
+        Only some programs send both (`onall`); other programs leave their standard input unread.
+        """
+        return await self.inbox.receive()
+
+
+class _Caller(Lines):
+    """A connection: the request comes first, then frames, which go into the inbox.
+
+    The task that owns the connection is cancelled when the caller is gone, or sends nonsense.
+    """
+
+    def __init__(self, connection: socket.socket) -> None:
+        super().__init__(connection)
+        self.inbox = Inbox(lambda count: self.post(frames.encode_number(Reply.CREDIT, count)))
+        self.call: asyncio.Future[frames.Call] = self._loop.create_future()
+        self.has_gone = False
+        self.error: ProtocolError | None = None
+        self._task = asyncio.current_task()
+        self._loop.add_reader(connection, self._on_readable)
+
+    def _on_readable(self) -> None:
+        self._read()
+        try:
+            self._take_all()
+        except ProtocolError as error:
+            self.error = error
+        if self.error or self._has_ended:
+            self._loop.remove_reader(self._socket)
+            self.has_gone = True
+            assert self._task
+            self._task.cancel()
+
+    def _take_all(self) -> None:
+        received = self._received
+        if not self.call.done():
+            if len(received) < frames.LENGTH.size:
+                return
+            end = frames.LENGTH.size + frames.parse_length(received[: frames.LENGTH.size])
+            if len(received) < end:
+                return
+            self.call.set_result(frames.parse_call(bytes(received[frames.LENGTH.size : end])))
+            del received[:end]
+        while len(received) >= frames.HEAD.size:
+            kind, length = frames.parse_head(received[: frames.HEAD.size])
+            end = frames.HEAD.size + length
+            if len(received) < end:
+                return
+            self.inbox.put(kind, bytes(received[frames.HEAD.size : end]))
+            del received[:end]
+
+
+class Output:
+    """Where an applet writes. Each write waits while the caller is not reading.
+
+    Data that fits into a frame is sent as one frame.
+    """
+
+    def __init__(self, line: Lines) -> None:
+        self._line = line
+
+    async def write(self, data: str | bytes) -> None:
+        """Write to the caller's standard output."""
+        await self._send(Reply.STDOUT, data)
+
+    async def error(self, data: str | bytes) -> None:
+        """Write to the caller's standard error."""
+        await self._send(Reply.STDERR, data)
+
+    def warn(self, line: str) -> None:
+        """Write a line to the caller's standard error, without waiting."""
+        self._line.post(frames.encode_frame(Reply.STDERR, line.encode()))
+
+    def order(self, data: bytes) -> None:
+        """Send an order to a ghost, without waiting."""
+        self._line.post(frames.encode_frame(Reply.ORDER, data))
+
+    async def _send(self, kind: Reply, data: str | bytes) -> None:
+        for frame in frames.encode_frames(
+            kind, data.encode(errors="surrogateescape") if isinstance(data, str) else data
+        ):
+            self._line.post(frame)
+            await self._line.drain()
+
+
+Applet = Callable[[Request, Output], Awaitable[int]]
+
+
+class _Shares:
+    """Counts connections by user."""
+
+    def __init__(self) -> None:
+        self._open: collections.Counter[int] = collections.Counter()
+
+    def _is_below_limit(self, uid: int) -> bool:
+        if uid == 0:
+            return self._open[0] < ROOT_SHARE
+        return self._open[uid] < USER_SHARE and self._open.total() - self._open[0] < USERS_SHARE
+
+    @contextlib.contextmanager
+    def __call__(self, uid: int) -> collections.abc.Iterator[bool]:
+        """Count a connection of `uid`; yield False if the user has too many."""
+        if not self._is_below_limit(uid):
+            yield False
+            return
+        self._open[uid] += 1
+        try:
+            yield True
+        finally:
+            self._open[uid] -= 1
+            self._open += collections.Counter()  # forgets users who have none
+
+
+class LocalServer:
+    """Serves the applets to all programs of the userland."""
+
+    def __init__(
+        self, listener: socket.socket, *, prepare: Callable[[], Awaitable[object]] | None = None
+    ) -> None:
+        """`prepare` is awaited before each applet: a daemon that has just started knows little."""
+        self._prepare = prepare
+        self._listener = listener
+        self._applets: dict[str, Applet] = {}
+        self._shares = _Shares()
+        self._complaints = Complaints(logger)
+
+    def serve(self, name: str, applet: Applet) -> None:
+        """Register `applet` for requests under `name`."""
+        self._applets[name] = applet
+
+    async def run(self) -> None:
+        """Serve until cancelled."""
+        loop = asyncio.get_running_loop()
+        somebody = asyncio.Event()
+        with self._listener as listener:
+            loop.add_reader(listener, somebody.set)
+            try:
+                async with asyncio.TaskGroup() as group:
+                    while True:
+                        await somebody.wait()
+                        somebody.clear()
+                        try:
+                            connection, _ = listener.accept()
+                        except BlockingIOError:
+                            continue  # the caller has gone
+                        except OSError as error:
+                            # No descriptor or memory is left: wait until some are released.
+                            logger.warning("accept: %s", error)
+                            await asyncio.sleep(AGAIN_S)
+                        else:
+                            connection.setblocking(False)
+                            attend(group, connection, self._attend(connection))
+            finally:
+                loop.remove_reader(listener)
+
+    async def _attend(self, connection: socket.socket) -> None:
+        with connection:
+            try:
+                peer = read_peer(connection)
+            except OSError as error:
+                logger.warning("a caller has gone: %s", error)
+                return
+            with self._shares(peer.uid) as admitted:
+                if not admitted:
+                    self._complaints.add(_name(peer), "too many requests at once")
+                    _turn_away(connection)
+                    return
+                await self._converse(connection, peer)
+
+    async def _converse(self, connection: socket.socket, peer: Peer) -> None:
+        caller = _Caller(connection)
+        try:
+            # A loop that has stood still reads the request before this wait ends.
+            if not (await asyncio.wait([caller.call], timeout=REQUEST_S))[0]:
+                self._complaints.add(_name(peer), f"no request within {REQUEST_S} s")
+                return
+            call = caller.call.result()
+            request = Request(
+                call.argv, call.environment, call.cwd, call.umask,
+                peer.pid, peer.uid, peer.gid, peer.groups, caller.inbox,
+            )  # fmt: skip
+            # From here on the caller must not just retry: the request may have had an effect.
+            caller.post(frames.encode_frame(Reply.ACCEPTED))
+            status = await self._run(request, Output(caller))
+            caller.post(frames.encode_frame(Reply.END, bytes([status & 0xFF])))
+            # The caller may read slowly (`cluster -v | less`), but holds only its user's share.
+            await caller.flush()
+        except asyncio.CancelledError:
+            if not caller.has_gone:
+                raise
+            if caller.error:
+                self._complaints.add(_name(peer), caller.error)
+        finally:
+            caller.close()
+
+    async def _run(self, request: Request, output: Output) -> int:
+        """Run the applet; return its status."""
+        name = request.name
+        applet = self._applets.get(name)
+        if applet is None:
+            await output.error(f"{name}: the node daemon knows no such command\n")
+            return NOT_FOUND
+        try:
+            if self._prepare:
+                await self._prepare()
+            return await applet(request, output)
+        except SsiError as error:
+            await output.error(f"{name}: {error}\n")
+            if error.hint:
+                await output.error(f"{name}: hint: {error.hint}\n")
+            return error.exit_status
+        except Exception as error:
+            if isinstance(error, FileNotFoundError | ProcessLookupError) and is_ending(request.pid):
+                return SOFTWARE  # the error concerns the caller, which is ending
+            logger.exception("applet %s", name)
+            await output.error(f"{name}: an error in the node daemon; see its log\n")
+            return SOFTWARE
+
+
+def _name(peer: Peer) -> str:
+    return f"process {peer.pid} of user {peer.uid}"
+
+
+def _turn_away(connection: socket.socket) -> None:
+    text = b"too many requests of yours are under way\n"
+    with contextlib.suppress(OSError):
+        connection.setblocking(False)
+        connection.send(
+            frames.encode_frame(Reply.STDERR, text) + frames.encode_frame(Reply.END, bytes([BUSY]))
+        )

@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The shared root, and the userland that lives on it in a mount namespace of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import errno
+import fcntl
+import os
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.waiting import wait_until
+
+SYSROOT = Path("/sysroot")
+USERLAND = Path("/run/userland.ns")
+"""The userland's mount namespace, kept alive by a bind mount of its file."""
+
+GFS2 = Path("/sys/fs/gfs2")
+
+META = Path("/run/ssi/meta")
+JOURNAL_MIB = 32
+"""The smallest journal of gfs2_jadd: with 8, gfs2_jadd says "bad journal size" and exits 0."""
+
+MS_NOATIME = 1024
+
+BLOCKS = Path("/sys/block")
+LOOP_CLR_FD = 0x4C01
+
+VM = Path("/proc/sys/vm")
+SMALL = 4 * 1024**3
+MAY_WAIT = {"dirty_background_ratio": 40, "dirty_ratio": 60}
+"""Percents of a small node's memory that may wait to be written to the root. Mapped memory
+(/dev/shm) counts too: above the default of 10 the kernel keeps writing that memory, and each page
+keeps faulting. The defaults are enough for a node with more memory."""
+
+
+def is_mounted(path: Path = SYSROOT) -> bool:
+    """Return whether something is mounted on `path`."""
+    lines = Path("/proc/self/mounts").read_text().splitlines()
+    return any(line.split()[1] == os.fspath(path) for line in lines)
+
+
+async def run(*argv: str) -> None:
+    """Run `argv` of the ramdisk; on failure, raise SsiError with the command's output."""
+    process = await asyncio.create_subprocess_exec(
+        *argv, stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
+    )  # fmt: skip
+    output, _ = await process.communicate()
+    if process.returncode:
+        reason = output.decode(errors="replace").strip().replace("\n", "; ")
+        raise SsiError(f"{' '.join(argv)}: {reason or f'exit status {process.returncode}'}")
+
+
+class Disk:
+    """The root's disk, if all nodes share one; ssi.node.services.mirror has the other kind."""
+
+    def __init__(self, device: str) -> None:
+        self._name = device
+
+    async def run(self) -> None:
+        """Keep the disk reachable."""
+
+    async def open(self) -> str:
+        """Return the device to mount."""
+        return self._name
+
+    async def join(self) -> None:
+        """Note that this node has mounted the root."""
+
+    async def close(self) -> None:
+        """Note that this node has unmounted the root."""
+
+
+class NoJournal(SsiError):
+    """The file system has a journal for each mounted node already, and none for us."""
+
+
+def _mount(device: str) -> None:
+    # mount(2) itself, as no command tells EUSERS from other failures.
+    libc = ctypes.CDLL(None, use_errno=True)
+    number = errno.EINTR
+    # A signal to ssid interrupts the wait for other nodes' locks.
+    while number == errno.EINTR:
+        if libc.mount(device.encode(), os.fsencode(SYSROOT), b"gfs2", MS_NOATIME, b"acl") == 0:
+            return
+        number = ctypes.get_errno()
+    kind = NoJournal if number == errno.EUSERS else SsiError
+    raise kind(
+        f"mounting the root {device}: {os.strerror(number)}",
+        hint="the kernel's messages say more: `ssi exec --ramdisk NODE -- dmesg`",
+    )
+
+
+async def mount_root(device: str) -> None:
+    """Mount the shared root on SYSROOT; blocks while locks are recovered.
+
+    Raises NoJournal when more nodes want to mount than have a journal.
+    """
+    if is_mounted():
+        return
+    if os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") < SMALL:
+        for name, percent in MAY_WAIT.items():
+            (VM / name).write_text(f"{percent}\n")
+    await asyncio.to_thread(_mount, device)
+
+
+def _count_journals() -> int:
+    return len(list((META / "jindex").glob("journal*")))
+
+
+async def add_journals(wanted: int) -> None:
+    """Ensure that the mounted root has at least `wanted` journals."""
+    META.mkdir(exist_ok=True)
+    await run("mount", "-t", "gfs2meta", os.fspath(SYSROOT), os.fspath(META))
+    try:
+        missing = wanted - _count_journals()
+    finally:
+        await run("umount", os.fspath(META))
+    if missing > 0:
+        await run("gfs2_jadd", "-j", str(missing), "-J", str(JOURNAL_MIB), os.fspath(SYSROOT))
+
+
+async def enter_userland(node: int, life: str) -> None:
+    """Make the userland's namespace, in which SYSROOT is the root; once a boot.
+
+    `life` names this life of the cluster: the files in /dev/shm last as long.
+    """
+    if is_mounted(USERLAND):
+        return
+    USERLAND.touch()
+    await run(
+        "unshare", f"--mount={USERLAND}", "--propagation", "private",
+        "/sbin/make-userland", str(node), life,
+    )  # fmt: skip
+
+
+def userland_argv(argv: list[str]) -> list[str]:
+    """Return the command that runs `argv` in the userland."""
+    return ["nsenter", f"--mount={USERLAND}", "--", *argv]
+
+
+def _release_loops() -> None:
+    """Detach the files of the root from loop devices that users have left behind."""
+    for backed in BLOCKS.glob("loop*/loop/backing_file"):
+        with closing_fd(os.open(f"/dev/{backed.parts[-3]}", os.O_RDONLY | os.O_CLOEXEC)) as device:
+            fcntl.ioctl(device, LOOP_CLR_FD)
+
+
+async def leave_root() -> None:
+    """Unmount the root. No userland process may be left."""
+    if is_mounted():  # the unmount of Linux 6.12's gfs2 may drop unwritten data
+        await run("sync", "-f", os.fspath(SYSROOT))
+    if is_mounted(USERLAND):
+        await run("umount", os.fspath(USERLAND))
+    with contextlib.suppress(OSError):  # the host's deadline decides
+        _release_loops()
+    if is_mounted():
+        await run("umount", os.fspath(SYSROOT))
+
+
+async def wait_unmounted(*, timeout_s: float) -> bool:
+    """Wait until the kernel has given up the last GFS2; False if the time is up.
+
+    The last reference goes with the namespace, some moments after its last process.
+    """
+    return await wait_until(
+        lambda: not GFS2.exists() or not any(GFS2.iterdir()), timeout_s=timeout_s
+    )

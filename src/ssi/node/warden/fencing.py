@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A warden's fences: the council names the victims, and dlm_controld waits for their deaths."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import time
+
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import Fence, Fenced
+from ssi.common.line import Line
+from ssi.common.machine import Bmc
+from ssi.node.warden import agents
+from ssi.node.warden.council import Council, Death, Report
+
+logger = logging.getLogger(__name__)
+
+SOCKET = "/run/warden/fence"
+CHECK_S = 3.0
+POWER_S = 1.0
+SLOT_S = 2.0
+"""A fence waits at most so long for this node's slot: a BMC works without the disk."""
+
+
+class Fencing:
+    """Has a task for each other machine, which ends with that machine's boot."""
+
+    def __init__(self, council: Council, changes: Changes, sbd: str | None) -> None:
+        self._council = council
+        self._changes = changes
+        self._sbd = sbd
+
+    async def run(self) -> None:
+        """Guard all machines until cancelled."""
+        guards: dict[str, asyncio.Task[None]] = {}
+        server = await asyncio.start_unix_server(self._answer, SOCKET)
+        with contextlib.closing(server):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._watch_slot())
+                while True:
+                    living = {report.boot: report for report in self._council.others.values()}
+                    for boot in living.keys() - guards.keys():
+                        guards[boot] = group.create_task(self._guard(living[boot]))
+                    for boot in guards.keys() - living.keys():
+                        guards.pop(boot).cancel()
+                    await self._changes.wait()
+
+    async def _obey_slot(self) -> None:
+        """Raise SsiError if the other side has been first.
+
+        sbd syncs before it obeys, and waits for the root until the watchdog resets the machine.
+        """
+        is_fenced = False
+        with contextlib.suppress(SsiError, TimeoutError):
+            async with asyncio.timeout(SLOT_S):
+                if self._sbd:
+                    is_fenced = await agents.is_poisoned(self._sbd, self._council.own.node)
+        if is_fenced:
+            raise SsiError("another node has fenced this node")
+
+    async def _watch_slot(self) -> None:
+        while True:
+            await self._changes.wait_for(lambda: bool(self._council.list_victims(math.inf)))
+            await self._obey_slot()
+            await asyncio.sleep(SLOT_S)
+
+    async def _guard(self, other: Report) -> None:
+        def is_victim() -> bool:
+            return any(
+                one.boot == other.boot for one in self._council.list_victims(time.monotonic())
+            )
+
+        checking = asyncio.create_task(_check_bmc(other.node, other.bmc)) if other.bmc else None
+        watching = asyncio.create_task(self._watch_power(other, checking)) if checking else None
+        try:
+            await self._changes.wait_for(is_victim)
+            await self._obey_slot()
+            logger.warning("node%d does not answer, and is fenced", other.node)
+            await agents.fence(other.node, checking, self._sbd)
+        finally:
+            for task in filter(None, (checking, watching)):
+                task.cancel()
+        self._bury(other)
+
+    async def _watch_power(self, other: Report, checking: asyncio.Task[Bmc]) -> None:
+        """Confirm the death of a quiet machine whose power is off: that needs no turn.
+
+        A suspect is not watched: another side's fence would change the order of the turns.
+        """
+        bmc = await checking
+        while True:
+            await self._changes.wait_for(
+                lambda: other.node in self._council.list_quiet(time.monotonic())
+            )
+            with contextlib.suppress(OSError, SsiError):
+                if await agents.is_off(bmc):
+                    logger.warning("the BMC confirms node%d's death: the power is off", other.node)
+                    self._bury(other)
+                    return
+            await asyncio.sleep(POWER_S)
+
+    def _bury(self, other: Report) -> None:
+        self._council.bury(other.node, Death(other.boot))
+        self._changes.notify()
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Answer /sbin/fence_ssi, as the supervisor does."""
+        line, council = Line(reader, writer), self._council
+        with contextlib.closing(writer):
+            async for message in line.messages():
+                request = wire.load(Fence, message)
+                victim = request.node
+                # A joiner's report may be older than its admission: only a death counts.
+                while not (
+                    victim in council.own.deaths and council.is_harmless(victim, time.monotonic())
+                ):
+                    if victim in council.others:
+                        council.suspect(victim, time.monotonic())
+                    await self._changes.wait()
+                await line.send(Fenced(request.id))
+
+
+async def _check_bmc(node: int, bmc: Bmc) -> Bmc:
+    """Return a BMC once the BMC has shown its running machine as on.
+
+    A mistyped address may lead to a machine that is off, whose BMC would confirm any death.
+    """
+    logged = ""
+    while True:
+        try:
+            if not await agents.is_off(bmc):
+                logger.info("node%d's BMC answers", node)
+                return bmc
+            problem = "the BMC has never shown the power as on"
+        except SsiError as error:
+            problem = str(error)
+        if problem != logged:
+            logger.error("node%d's BMC cannot fence: %s", node, logged := problem)
+        await asyncio.sleep(CHECK_S)

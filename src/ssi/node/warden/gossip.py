@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Reports between the wardens, as datagrams inside WireGuard."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import socket
+from collections.abc import AsyncIterator
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError
+from ssi.node.warden.council import Report
+from ssi.node.warden.network import add_peer, tunnel_address
+
+logger = logging.getLogger(__name__)
+
+PORT = 752
+
+
+class Gossip:
+    """A warden calls all lower nodes, and answers the higher nodes that have called."""
+
+    def __init__(self, node: int) -> None:
+        self._lower = set(range(1, node))
+        self._heard: set[int] = set()
+        self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        self._socket.bind((tunnel_address(node), PORT))
+
+    def send(self, report: Report) -> None:
+        """Send a report; the next report replaces a lost report."""
+        data = wire.encode(report)
+        for node in self._lower | self._heard:
+            with contextlib.suppress(OSError):
+                self._socket.sendto(data, (tunnel_address(node), PORT))
+
+    async def listen(self) -> AsyncIterator[Report]:
+        """Yield the reports that arrive. corosync meets a node only after its first report."""
+        while True:
+            data, sender = await asyncio.get_running_loop().sock_recvfrom(self._socket, 1 << 16)
+            try:
+                report = wire.load(Report, wire.decode(data))
+            except ProtocolError as error:
+                logger.warning("refused from %s: %s", sender[0], error)
+                continue
+            if sender == (tunnel_address(report.node), PORT):
+                yield report
+                if report.node not in self._heard:
+                    self._heard.add(report.node)
+                    add_peer(report.node)

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The warden's start: devices, network and sbd. /sbin/ssi-machine ends the machine afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import os
+import tty
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.half import read_half
+from ssi.common.machine import FILE, Machine
+from ssi.node.base.hostline import wrap_line
+from ssi.node.base.processes import WARDEN_LOG
+from ssi.node.base.settings import BOOT_ID, MIRROR, OF_WARDEN, read_settings
+from ssi.node.warden import agents, network
+from ssi.node.warden.council import Report
+from ssi.node.warden.lease import Lease
+from ssi.node.warden.warden import Warden
+
+logger = logging.getLogger(__name__)
+
+CONSOLES = Path("/sys/class/tty/console/active")
+POWER_OFF, REBOOT, NOT_STARTED = 0, 10, 11
+"""Exit statuses for /sbin/ssi-machine."""
+
+
+def _publish_settings(machine: Machine, line: str) -> None:
+    """Name this machine's devices to ssid, which starts when the file is there."""
+    console, disk = CONSOLES.read_text().split()[-1], machine.charter.disk
+    settings = {
+        "platform": "machine", "line": line, "interface": network.INTERFACE, "swap": "",
+        "console": "tty1" if console == "tty0" else console, "half": machine.half,
+        "root": disk.root if disk else MIRROR, "token_ms": machine.charter.token_ms,
+    }  # fmt: skip
+    partial = OF_WARDEN.with_suffix(".partial")
+    partial.write_text(" ".join(f"ssi.{key}={value}" for key, value in settings.items()))
+    partial.rename(OF_WARDEN)
+
+
+def _is_alone(machine: Machine) -> bool:
+    if not machine.half:
+        return False
+    half = read_half(Path(machine.half))
+    return half.alone or (half.in_sync and bool(read_settings().alone))
+
+
+async def _prepare(machine: Machine) -> Warden:
+    boot, lease, watchdog_s = BOOT_ID.read_text().strip(), None, math.inf
+    network.open_interconnect(machine)
+    if machine.outside:
+        network.open_outside(machine.outside)
+    if disk := machine.charter.disk:
+        lease = Lease(disk.leases, machine.node, boot)
+        await lease.write(held=False)
+        await agents.start_sbd(disk.sbd, machine.node)
+        watchdog_s = await agents.read_timeout(disk.sbd, "watchdog")
+    # Like a serial line, a terminal that stays open here survives a restart of ssid.
+    ours, theirs = os.openpty()
+    tty.setraw(theirs)
+    own = Report(machine.node, boot, bmc=machine.bmc, alone=_is_alone(machine))
+    warden = Warden(machine, own, await wrap_line(ours), lease, watchdog_s)
+    _publish_settings(machine, os.ttyname(theirs))
+    return warden
+
+
+async def _run() -> int:
+    try:
+        warden = await _prepare(wire.load(Machine, wire.decode(FILE.read_bytes())))
+    except (OSError, SsiError) as error:
+        logger.error("this machine cannot be a node: %s", error)
+        return NOT_STARTED
+    try:
+        await warden.run()
+    except* (OSError, SsiError) as errors:
+        cause: BaseException = errors
+        while isinstance(cause, BaseExceptionGroup):
+            cause = cause.exceptions[0]
+        logger.error("this node ends: %s", cause)
+    return REBOOT if warden.going == "reboot" else POWER_OFF
+
+
+def main() -> None:
+    """Run the warden. ssid copies the log file to the root."""
+    logging.basicConfig(level=logging.INFO, format="warden: %(message)s")
+    logging.root.addHandler(logging.FileHandler(WARDEN_LOG))
+    # A thread may wait for a lost disk, and an orderly exit would wait for that thread.
+    os._exit(asyncio.new_event_loop().run_until_complete(_run()))

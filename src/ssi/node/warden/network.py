@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A machine's interfaces. VXLAN inside WireGuard gives ssid the network of virtual nodes."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import socket
+from collections.abc import Collection
+from pathlib import Path
+
+from ssi.common import totem
+from ssi.common.addresses import MULTICAST, NETWORK, NETWORK6, node_address, node_mac
+from ssi.common.calling import call
+from ssi.common.errors import SsiError
+from ssi.common.machine import Machine, Outside, derive_key
+from ssi.node.base.processes import WARDEN_LOG, start_process
+
+logger = logging.getLogger(__name__)
+
+INTERFACE, TUNNEL = "ssi0", "ssi-wg"
+TUNNEL_PORT, VXLAN_PORT = 750, 751
+"""Only root may listen on ports below 1024."""
+TUNNEL_NETWORK = "192.168.51"
+TUNNEL_HEADERS = 60
+INTERFACES = Path("/sys/class/net")
+
+# Linux accepts a packet for any of its addresses on any interface. corosync, the DLM and VXLAN
+# trust each packet. TFTP (69) serves the cluster's secret, and iSCSI (3260) the root. ssid adds the
+# rules that virtual nodes need, too (ssi.node.base.firewall).
+FIREWALL = f"""
+table inet ssi-machine {{
+  chain outsiders {{
+    type filter hook prerouting priority -400
+    iifname "lo" accept
+    iifname "ssi*" accept
+    ip daddr {{ {NETWORK}/23, {MULTICAST} }} drop
+    ip saddr {NETWORK}/23 drop
+    ip6 daddr {NETWORK6}/64 drop
+    ip6 saddr {NETWORK6}/64 drop
+  }}
+  chain tunnel {{
+    type filter hook input priority 0
+    iifname != "{TUNNEL}" udp dport {VXLAN_PORT} drop
+  }}
+  chain no_router {{
+    type filter hook forward priority 0
+    iifname "lo" accept
+    iifname != "ssi*" drop
+  }}
+  chain users {{
+    type filter hook output priority 0
+    meta skuid != 0 ip daddr {TUNNEL_NETWORK}.0/24 udp sport >= 1024 drop
+    meta skuid != 0 udp dport 69 drop
+    meta skuid != 0 tcp dport 3260 drop
+  }}
+}}
+"""
+
+
+def tunnel_address(node: int) -> str:
+    """Return a node's address inside WireGuard, which no other key may use."""
+    return f"{TUNNEL_NETWORK}.{node}"
+
+
+def find_interface(mac: str) -> str:
+    """Return the name of the interface with this address, or raise SsiError."""
+    for path in INTERFACES.glob("*/address"):
+        if path.read_text().strip() == mac:
+            return path.parent.name
+    raise SsiError(f"no interface has the address {mac}")
+
+
+def _render_tunnel(machine: Machine) -> str:
+    charter = machine.charter
+    key = derive_key(charter.secret, f"node{machine.node}")
+    return f"[Interface]\nPrivateKey={key}\nListenPort={TUNNEL_PORT}\n" + "".join(
+        f"[Peer]\nPublicKey={public}\nAllowedIPs={tunnel_address(node)}/32\n"
+        f"Endpoint={charter.address_of(node)}:{TUNNEL_PORT}\n"
+        for node, public in enumerate(charter.public_keys, 1)
+        if node != machine.node
+    )
+
+
+def open_interconnect(machine: Machine) -> None:
+    """Make INTERFACE; raises SsiError."""
+    wire, own = find_interface(machine.mac), tunnel_address(machine.node)
+    call("nft", "-f", "-", given=FIREWALL)
+    # Users' packets to the tunnel are dropped, unless they come from VXLAN's low source port.
+    # Without the rule, the mark of a moved connection would lead VXLAN back into itself.
+    links = f"""
+        address replace {machine.charter.interface_of(machine.node)} dev {wire}
+        link set {wire} up mtu {machine.charter.mtu}
+        link add {TUNNEL} up mtu {machine.charter.mtu - TUNNEL_HEADERS} type wireguard
+        address add {own}/24 dev {TUNNEL}
+        rule add pref 100 iif lo to {TUNNEL_NETWORK}.0/24 lookup main
+        link add {INTERFACE} address {node_mac(machine.node)} type vxlan id 1 dev {TUNNEL} \
+            local {own} dstport {VXLAN_PORT} srcport {VXLAN_PORT} {VXLAN_PORT + 1}
+    """
+    call("ip", "-batch", "-", given=links)
+    call("wg", "setconf", TUNNEL, "/dev/stdin", given=_render_tunnel(machine))
+
+
+def add_peer(node: int) -> None:
+    """Send broadcasts and multicasts to `node`, too."""
+    everybody = "00:00:00:00:00:00"
+    call("bridge", "fdb", "append", everybody, "dev", INTERFACE, "dst", tunnel_address(node))
+
+
+def send_leave(node: int, ring: int, gone: Collection[int]) -> None:
+    """Have this machine's corosync form a ring without `gone`. The leave may be lost."""
+    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as sender:
+        leave = totem.render_leave(node, ring, gone)
+        sender.sendto(leave, socket.MSG_DONTWAIT, (node_address(node), totem.PORT))
+
+
+def open_outside(outside: Outside) -> None:
+    """Configure the users' side; a node works without that side."""
+    try:
+        name = find_interface(outside.mac)
+        call("ip", "link", "set", name, "up")
+        if outside.address:
+            call("ip", "address", "replace", outside.address, "dev", name)
+        else:
+            start_process(["udhcpc", "-f", "-i", name, "-s", "/sbin/ssi-dhcp"], log_path=WARDEN_LOG)
+        if outside.gateway:
+            call("ip", "route", "replace", "default", "via", outside.gateway, "dev", name, "onlink")
+    except SsiError as error:
+        logger.error("the users' side stays closed: %s", error)

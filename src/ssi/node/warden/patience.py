@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""How long a warden lets corosync wait for a silent machine.
+
+This module does no I/O, and confirms no death: a machine that is given up only leaves the ring, and
+the council then has that machine fenced. docs/internals/machines.md has the reasons.
+"""
+
+from __future__ import annotations
+
+import math
+
+from ssi.common import totem
+from ssi.common.arbiter import Verdict
+from ssi.common.silence import STEP_S, Silence
+from ssi.node.warden.council import Council
+
+
+class Patience:
+    """This node's reports while its corosync looks for a new ring."""
+
+    def __init__(self, council: Council, token_ms: int, watchdog_s: float = math.inf) -> None:
+        """A machine that has stood still for `watchdog_s` is reset, and cannot come back."""
+        self._council = council
+        self._running_s = totem.allow_running_s(token_ms)
+        left_s = max(self._running_s, watchdog_s - token_ms / 1000)
+        self._waiting_s = min(left_s, totem.allow_waiting_s(token_ms))
+        self._ran_s: dict[int, float] = {}
+        self._silences: dict[int, Silence] = {}
+
+    def saw_running(self, node: int, now_s: float) -> None:
+        """Record that the warden of `node` has reported, or has renewed its lease."""
+        self._ran_s[node] = now_s
+
+    def forget(self) -> None:
+        """Drop the reports, as corosync has a new ring."""
+        self._silences = {}
+
+    def report(self, ring: frozenset[int], heard: frozenset[int], now_s: float) -> dict[int, str]:
+        """Take a report; return the nodes that are given up, each with the reason."""
+        side = heard | {self._council.own.node}
+        # corosync also waits for a node that fell silent before it was in a ring.
+        missed = ring.union(self._ran_s) - side
+        self._silences = {node: self._extend(node, now_s) for node in missed}
+        reasons = {node: self._decide(node, ring, side) for node in missed}
+        return {node: why for node, why in reasons.items() if why}
+
+    def _extend(self, node: int, now_s: float) -> Silence:
+        runs = now_s - self._ran_s.get(node, -math.inf) < STEP_S
+        return self._silences.get(node, Silence(now_s)).extend(now_s, could_run=runs)
+
+    def _decide(self, node: int, ring: frozenset[int], side: frozenset[int]) -> str | None:
+        silence = self._silences[node]
+        if silence.waited_s >= (self._waiting_s if node in ring else self._running_s):
+            return f"it has been missed for {silence.waited_s:.0f} s"
+        if silence.ran_s >= self._running_s and self._has_first_turn(node, side):
+            return f"it has run for {silence.ran_s:.0f} s, and hangs or is cut off"
+        return None
+
+    def _has_first_turn(self, victim: int, side: frozenset[int]) -> bool:
+        """Return whether `side` would fence at once. The other sides' turns must begin together."""
+        own = self._council.own.node
+        verdict = self._council.convene().with_rings({own: side}).judge(own, victim)
+        return verdict in {Verdict.KILL, Verdict.DEAD}

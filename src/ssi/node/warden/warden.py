@@ -1,0 +1,247 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The warden's end of the host line: ssid gets the same orders as from a supervisor."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import dataclasses
+import logging
+import random
+import time
+from typing import Any
+
+from ssi.common.arbiter import Order
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.common.hostmessages import (
+    AddJournals,
+    Died,
+    Dying,
+    ExpectedVotes,
+    Going,
+    Heard,
+    Hello,
+    Key,
+    NeedJournal,
+    PhaseReached,
+    RingChanged,
+    Trouble,
+)
+from ssi.common.line import Line
+from ssi.common.machine import Machine, derive_key
+from ssi.common.nodes import fold_nodes
+from ssi.common.tagged import Dispatcher
+from ssi.node.cluster.dlm import has_lockspace
+from ssi.node.warden import agents
+from ssi.node.warden.council import Council, Death, Rank, Report
+from ssi.node.warden.fencing import Fencing
+from ssi.node.warden.gossip import Gossip
+from ssi.node.warden.lease import Lease
+from ssi.node.warden.network import send_leave
+from ssi.node.warden.patience import Patience
+
+logger = logging.getLogger(__name__)
+
+REPORT_S = 0.5
+FAREWELLS = 4
+JOURNAL_S = 5.0
+WAITING_S = 30.0
+LEAVE_S = 300.0
+NO_JOURNAL = "no-journal"
+"""A phase of a report: the lowest voter adds a journal."""
+
+
+class Warden:
+    """Admits this machine, takes silent machines out of the ring, and notifies ssid of deaths."""
+
+    def __init__(
+        self, machine: Machine, own: Report, line: Line, lease: Lease | None, watchdog_s: float
+    ) -> None:
+        charter = machine.charter
+        self._key = base64.b64decode(derive_key(charter.secret, "ics"))
+        self._sbd = charter.disk.sbd if charter.disk else None
+        self._line = line
+        self._lease = lease
+        self._council = Council(own, turn_s=2 * (charter.token_ms / 1000 + agents.HEAD_START_S))
+        self._patience = Patience(self._council, charter.token_ms, watchdog_s)
+        self._gossip = Gossip(machine.node)
+        self._changes = Changes()
+        self._ring: frozenset[int] = frozenset()
+        self._ring_number = 0
+        self._given_up: set[int] = set()
+        self._announced: set[Death] = set()
+        self.going = ""
+        """How this machine is to end: poweroff, halt or reboot."""
+
+    async def run(self) -> None:
+        """Return once ssid has left; an exception means a crash."""
+        fencing = Fencing(self._council, self._changes, self._sbd)
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(work) for work in (
+                self._listen_to_ssid(), self._listen_to_wardens(), self._watch(), self._join(),
+                self._tend_journals(), fencing.run(),
+            )]  # fmt: skip
+            if self._lease:
+                tasks.append(group.create_task(self._lease.renew()))
+                tasks.append(group.create_task(self._watch_leases(self._lease)))
+            await self._changes.wait_for(lambda: bool(self.going))
+            try:
+                async with asyncio.timeout(LEAVE_S):
+                    await self._changes.wait_for(lambda: self._council.own.phase == "left")
+            except TimeoutError:
+                raise SsiError(f"the node has not left within {LEAVE_S:.0f} s") from None
+            for task in tasks:
+                task.cancel()
+        if self._lease:
+            await self._lease.write(held=False)
+        for _ in range(FAREWELLS):
+            self._report()
+            await asyncio.sleep(REPORT_S / FAREWELLS)
+
+    def _report(self, **changed: Any) -> None:  # noqa: ANN401 - the fields of a report
+        own = self._council.own
+        self._council.own = dataclasses.replace(own, number=own.number + 1, **changed)
+        self._gossip.send(self._council.own)
+        self._changes.notify()
+
+    async def _listen_to_wardens(self) -> None:
+        async for report in self._gossip.listen():
+            self._council.on_report(report, time.monotonic())
+            self._patience.saw_running(report.node, time.monotonic())
+
+    async def _watch_leases(self, lease: Lease) -> None:
+        """A quiet machine that renews its lease is cut off, and does not stand still."""
+        while True:
+            await self._changes.wait_for(lambda: bool(self._council.list_quiet(time.monotonic())))
+            for node in await lease.list_renewing():
+                self._patience.saw_running(node, time.monotonic())
+
+    async def _watch(self) -> None:
+        council = self._council
+        while True:
+            # A node that has unmounted loses its ring in order, and suspects no node.
+            if not self.going or has_lockspace():
+                council.compare_ring(self._ring, time.monotonic())
+                if council.has_lost():
+                    raise SsiError("the network came apart, and another side goes on")
+            if council.own.rank is Rank.ADMITTED and not council.convene().voters:
+                self.going = self.going or "reboot"  # this node's lease would keep a founder out
+                raise SsiError("the last node with the root has gone during this boot")
+            self._report()
+            self._announce_deaths()
+            if fallen := council.fallen & self._ring:
+                send_leave(council.own.node, self._ring_number, fallen)
+            await asyncio.sleep(REPORT_S)
+
+    def _announce_deaths(self) -> None:
+        for node, death in self._council.own.deaths.items() if self._ring else ():
+            if death not in self._announced:
+                self._announced.add(death)
+                self._line.post(ExpectedVotes(self._council.convene().expected_votes))
+                self._line.post(Died(node, death.boot, death.left))
+
+    # -- admission -------------------------------------------------------------------------------
+
+    async def _join(self) -> None:
+        def find_order() -> Order | None:
+            return self._council.find_order(mirrored=self._lease is None)
+
+        while self._council.own.rank is not Rank.VOTER:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(WAITING_S):
+                    await self._changes.wait_for(lambda: find_order() is not None)
+            match find_order():
+                case Order.ADMIT:
+                    if self._lease:
+                        await self._lease.write(held=True)
+                    self._promote(Rank.ADMITTED)
+                case Order.VOTE if await self._may_found():
+                    self._promote(Rank.VOTER)
+                case None if self._council.own.rank is Rank.JOINER:
+                    logger.warning("waiting for the root's nodes; ring: %s", fold_nodes(self._ring))
+
+    async def _may_found(self) -> bool:
+        async def fence(node: int) -> None:
+            logger.warning("node%d has not given its lease back, and is fenced", node)
+            await agents.fence(node, None, self._sbd)
+
+        if self._lease and (active := await self._lease.found(fence)):
+            logger.warning("waiting for node %s, which uses the disk", fold_nodes(active))
+            await asyncio.sleep(
+                random.uniform(0, 4 * REPORT_S)
+            )  # two founders must fall out of step
+            return False
+        return True
+
+    def _promote(self, rank: Rank) -> None:
+        self._report(rank=rank)
+        self._give_orders()
+
+    def _give_orders(self) -> None:
+        for order in self._council.convene().standing_orders(self._council.own.node):
+            self._line.post(order.value)
+
+    async def _tend_journals(self) -> None:
+        council, wanted = self._council, 0
+        while True:
+            await asyncio.sleep(JOURNAL_S)
+            is_first = council.own.node == min(council.convene().voters, default=0)
+            lacks = any(one.phase == NO_JOURNAL for one in council.others.values())
+            if council.own.phase == NO_JOURNAL:
+                self._line.post(AddJournals(0))
+            elif is_first and lacks and wanted <= len(council.others):
+                wanted = len(council.others) + 1
+                self._line.post(AddJournals(wanted))
+
+    # -- ssid's messages -------------------------------------------------------------------------
+
+    async def _listen_to_ssid(self) -> None:
+        dispatcher = Dispatcher[[], None]()
+        dispatcher.on(Hello, self._on_hello)
+        dispatcher.on(RingChanged, self._on_ring)
+        dispatcher.on(Heard, self._on_heard)
+        dispatcher.on(PhaseReached, self._on_phase)
+        dispatcher.on(NeedJournal, lambda _: self._report(phase=NO_JOURNAL))
+        dispatcher.on(Going, self._on_going)
+        dispatcher.on(Trouble, self._on_trouble)
+        dispatcher.on(Dying, self._on_dying)
+        async for message in self._line.messages():
+            if dispatcher.handles(message):
+                dispatcher.dispatch(message)
+
+    def _on_heard(self, message: Heard) -> None:
+        gone = self._patience.report(self._ring, frozenset(message.heard), time.monotonic())
+        for node in self._ring.intersection(gone) - self._given_up:
+            self._given_up.add(node)
+            logger.warning("node%d is given up: %s", node, gone[node])
+        if gone:
+            # Without a ring's number, the leave cannot break a ring that has formed meanwhile.
+            send_leave(self._council.own.node, 0, gone)
+
+    def _on_hello(self, _: Hello) -> None:
+        self._line.post(Key(self._key))
+        self._give_orders()
+        self._announced.clear()
+
+    def _on_ring(self, ring: RingChanged) -> None:
+        self._ring, self._ring_number = frozenset(ring.members), ring.ring
+        self._patience.forget()
+        self._given_up.clear()
+
+    def _on_phase(self, phase: PhaseReached) -> None:
+        logger.info("phase %s", phase.name)
+        rank = Rank.VOTER if phase.name == "mounted" else self._council.own.rank
+        self._report(phase=phase.name, rank=rank)
+
+    def _on_going(self, going: Going) -> None:
+        self.going = going.how
+
+    def _on_trouble(self, trouble: Trouble) -> None:
+        if self.going:
+            raise SsiError(trouble.text)
+        logger.error("%s", trouble.text)
+
+    def _on_dying(self, dying: Dying) -> None:
+        raise SsiError(dying.why)

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which CPU a node keeps to."""
+
+import os
+import signal
+import subprocess
+
+import pytest
+
+from ssi.host.cluster.cpus import Cpus, find_crowded, find_free
+
+
+def test_all_of_a_node_keeps_to_one() -> None:
+    command = "sleep 100 & sleep 100 & echo ready; wait"
+    with subprocess.Popen(
+        ["sh", "-c", command], stdout=subprocess.PIPE, start_new_session=True
+    ) as node:
+        assert node.stdout
+        node.stdout.readline()
+        Cpus().place(1, node.pid)
+        children = subprocess.check_output(["pgrep", "-g", str(node.pid)], text=True).split()
+        kept = [os.sched_getaffinity(int(pid)) for pid in children]
+        os.killpg(node.pid, signal.SIGKILL)
+    assert len(kept) == 3
+    assert kept[0] == kept[1] == kept[2]
+    assert len(kept[0]) == 1
+
+
+@pytest.mark.parametrize(
+    ("idle", "free", "full"),
+    [
+        ({0: 0.0, 1: 0.9}, 1, {0}),
+        ({0: 0.0, 1: 0.4}, 1, set()),
+        ({0: 0.3, 1: 0.9}, 1, set()),
+        ({0: 0.05, 1: 0.6, 2: 0.0, 3: 0.7}, 3, {0, 2}),
+    ],
+)
+def test_a_node_goes_only_from_a_full_one_to_an_idle_one(
+    idle: dict[int, float], free: int, full: set[int]
+) -> None:
+    assert find_free(idle) == (free, full)
+
+
+def test_one_that_has_its_cpu_for_itself_stays() -> None:
+    assert find_crowded({}) == 0
+    assert find_crowded({11: 0.97}) == 0
+    assert find_crowded({11: 0.5, 12: 0.4}) == 11
+    assert find_crowded({11: 0.95, 12: 0.03}) == 12

@@ -1,0 +1,359 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Two real porters under ASan and UBSan; the test plays ssid and the kernel's channel.
+
+Node 1 is the home of the objects, and shares the test's IPC namespace. Node 2 calls.
+"""
+
+# ruff: noqa: PT019 - the porters are no fixtures
+
+from __future__ import annotations
+
+import errno
+import os
+import random
+import select
+import socket
+import struct
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from ssi.node.porter.frames import FRAME_GHOST, KIND_SHIFT, Flag, Frame, Kind, Operation, Type
+from support import porters, sandbox
+from support.porters import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
+
+CREATE, GETVAL, UNDO = 0o1600, 12, 0x1000
+DATA = random.Random(1).randbytes(100_000)
+GHOST = 1 << 20
+"""The first end of a ghost; also the handle that leads there."""
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return porters.compile_porter(tmp_path_factory.mktemp("porter"))
+
+
+def confined(scenario: Callable[[Porter, Porter], None]) -> Callable[[Path], None]:
+    """Make a test that runs the scenario in a sandbox, and checks that both porters survive."""
+
+    def run() -> None:
+        nodes = Porter(1), Porter(2, "unshare", "--ipc")
+        scenario(*nodes)
+        for porter in nodes:
+            porter.ping()
+
+    return lambda program: sandbox.run_confined(program, run)
+
+
+def add_ghost(home: Porter, fd: int) -> int:
+    """Move a descriptor to a ghost; return its end."""
+    home.call(Kind.FILE, Operation.OPEN, end=GHOST | FRAME_GHOST, value=porters.start_ghost(fd))
+    os.close(fd)
+    return GHOST | fd
+
+
+def add_relay(porter: Porter, far: int, handle: int = 0) -> tuple[int, socket.socket]:
+    """Start a relay that has read ahead; return its number and the process's socket."""
+    Path("/state").write_bytes(porters.pack_relay(incoming=b"ahead "))
+    end = porter.call(Kind.RELAY, Operation.OPEN, [far], result=handle, data=b"/state").result
+    porter.call(Kind.RELAY, Operation.CONTINUE, end=end)
+    return end, porter.take_socket()
+
+
+def pack_snapshot(number: int) -> bytes:
+    """Return the header of an object's snapshot."""
+    return struct.pack("QQII", 1, number, 1, 0)
+
+
+def read_all(connection: socket.socket) -> bytes:
+    return b"".join(iter(lambda: connection.recv(1 << 16), b""))
+
+
+def exchange(one: socket.socket, other: socket.socket, ahead: bytes = b"") -> None:
+    """Send data and its end both ways."""
+    for sender, receiver, expected in ((one, other, DATA), (other, one, ahead + DATA)):
+        sender.sendall(DATA)
+        sender.shutdown(socket.SHUT_WR)
+        assert read_all(receiver) == expected
+
+
+def call_ipc(far: Porter, operation: int, end: int, data: bytes = b"", **fields: int) -> Frame:
+    return far.call(Kind.IPC, operation, owner=1, end=end, data=pack_caller() + data, **fields)
+
+
+@confined
+def test_the_sandbox_has_nothing_of_the_host(*_: Porter) -> None:
+    assert socket.if_nameindex()[0] == (1, "lo")
+    assert len(list(Path("/proc").glob("[0-9]*"))) == 3
+    assert not {"etc", "home", "sys", "tmp"} & {path.name for path in Path("/").iterdir()}
+    assert os.statvfs("/usr").f_flag & os.ST_RDONLY
+    assert not os.access("/proc/sys/kernel/core_pattern", os.W_OK)
+
+
+@pytest.mark.parametrize(
+    ("fault", "report"),
+    [("free(p); return *p", "heap-use-after-free"), ("return n + 2147483647", "integer overflow")],
+)
+def test_a_report_of_a_sanitizer_fails_the_test(tmp_path: Path, fault: str, report: str) -> None:
+    source = tmp_path / "faulty.c"
+    source.write_text(f"#include <stdlib.h>\nint main(int n) {{ char *p = malloc(n); {fault}; }}")
+    faulty = sandbox.compile_sanitized([source], tmp_path / "faulty")
+    with pytest.raises(pytest.fail.Exception, match=report):
+        sandbox.run_confined(faulty, lambda: sandbox.start("/faulty").wait())
+
+
+@confined
+def test_a_large_write_to_a_pipe_waits_for_the_reader(home: Porter, far: Porter) -> None:
+    reader, writer = os.pipe()
+    end = add_ghost(home, writer)
+    writing = far.begin(Kind.FILE, Operation.WRITE, owner=1, end=end, data=DATA)
+    assert os.fdopen(reader, "rb").read(len(DATA)) == DATA
+    assert far.expect(Type.ANSWER, writing).result == len(DATA)
+    assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"x").result == -errno.EPIPE
+
+
+@confined
+def test_a_read_can_be_cancelled_and_fails_with_its_home(home: Porter, far: Porter) -> None:
+    end = add_ghost(home, os.pipe()[0])
+    first, second = (far.begin(Kind.FILE, Operation.READ, owner=1, end=end, value=9) for _ in "12")
+    far.ping(owner=1)
+    far.send(Frame(Type.CANCEL, flags=Flag.THERE, owner=1, id=first))
+    assert far.expect(Type.ANSWER, first).result == -errno.EINTR
+    far.set_peers(2)
+    assert far.expect(Type.ANSWER, second).result == -errno.EIO
+
+
+@confined
+def test_a_holder_serves_a_file(home: Porter, far: Porter) -> None:
+    end = add_ghost(home, os.open("/file", os.O_RDWR | os.O_CREAT))
+    assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"one two").result == 7
+    assert far.call(Kind.FILE, Operation.SEEK, owner=1, end=end, result=4).result == 4
+    assert far.call(Kind.FILE, Operation.READ, owner=1, end=end, value=9).data == b"two"
+
+
+@confined
+def test_the_kernel_reads_a_foreign_fifo(home: Porter, far: Porter) -> None:
+    os.mkfifo("/root/5")
+    opening = far.begin(Kind.FIFO, Operation.OPEN, owner=1, value=os.O_RDONLY, data=pack_name(5))
+    Path("/root/5").write_bytes(b"hello")
+    end, handle = far.expect(Type.ANSWER, opening).result, Kind.FIFO << KIND_SHIFT | 1
+    far.send(Frame(Type.ROUTE, id=handle, owner=1, end=end))
+    kernel = far.open_channel()
+    for unique, data in ((2, b"hello"), (4, b"")):
+        kernel.send(pack_fuse(porters.FUSE_READ, unique, pack_io(handle, 100)))
+        assert kernel.recv(999) == struct.pack("IiQ", 16 + len(data), 0, unique) + data
+    home.connect()
+    assert home.expect(Type.HELD).data == pack_name(5)
+    home.set_peers(1)
+    assert home.expect(Type.GONE).end == end
+
+
+@confined
+def test_a_device_opens_only_below_dev(_home: Porter, far: Porter) -> None:
+    def open_device(path: bytes) -> int:
+        data = pack_caller(sandbox.USER) + path
+        return far.call(Kind.DEVICE, Operation.OPEN, owner=1, value=os.O_RDWR, data=data).result
+
+    assert open_device(b"../porter") == -errno.EXDEV
+    end = open_device(b"pts/ptmx")
+    assert far.call(Kind.DEVICE, Operation.WRITE, owner=1, end=end, data=b"echo").result == 4
+    assert far.call(Kind.DEVICE, Operation.READ, owner=1, end=end, value=1).data == b"e"
+    assert far.call(Kind.DEVICE, Operation.CLOSE, owner=1, end=end).result == 0
+
+
+@confined
+def test_a_relay_carries_a_stream_across_a_freeze(home: Porter, far: Porter) -> None:
+    peer, theirs = socket.socketpair()
+    handle = add_ghost(home, theirs.detach())
+    far.send(Frame(Type.ROUTE, id=GHOST, owner=1, end=GHOST))
+    end, process = add_relay(far, os.pipe()[0], handle)
+    frozen = far.call(Kind.RELAY, Operation.FREEZE, [process.fileno()], end=end, data=b"/frozen")
+    assert (frozen.result, Path("/frozen").read_bytes()) == (0, porters.pack_relay())
+    far.call(Kind.RELAY, Operation.CONTINUE, end=end)
+    exchange(process, peer, b"ahead ")
+    assert far.expect(Type.GONE).end == end
+
+
+@confined
+def test_a_relay_carries_a_stream_within_one_node(home: Porter, _far: Porter) -> None:
+    peer, theirs = socket.socketpair()
+    end, process = add_relay(home, theirs.fileno())
+    exchange(process, peer, b"ahead ")
+    assert home.expect(Type.GONE).end == end
+
+
+@confined
+def test_a_link_carries_a_connection_to_a_named_socket(home: Porter, far: Porter) -> None:
+    server = socket.create_server("/root/6", family=socket.AF_UNIX)
+    link, lines = porters.pack_link(socket.SOCK_STREAM, 9), socket.socketpair()
+    connect, listen = link + pack_name(6) + bytes(116), link + struct.pack("II", os.getpid(), 0)
+    assert home.call(Kind.SOCKET, Operation.CONNECT, end=3, value=1, data=connect).result == 0
+    home.call(Kind.SOCKET, Operation.CARRY, [lines[0].fileno()], end=3)
+    far.call(Kind.SOCKET, Operation.LISTEN, [lines[1].fileno()], end=3, value=2, data=listen)
+    client = socket.socket(socket.AF_UNIX)
+    client.connect(f"\0ssi.{9:016x}")
+    exchange(client, server.accept()[0])
+    assert far.expect(Type.GONE).end == 3
+
+
+@confined
+def test_a_system_v_queue_blocks_checks_rights_and_is_removed(home: Porter, far: Porter) -> None:
+    end = QUEUE | call_ipc(far, Operation.GET, QUEUE | 77, value=CREATE).result
+    message = struct.pack("q", 3) + b"text"
+    waiting = far.begin(Kind.IPC, porters.MSGRCV, owner=1, end=end, size=99, data=pack_caller())
+    data = pack_caller(sandbox.USER) + message
+    assert far.call(Kind.IPC, porters.MSGSND, owner=1, end=end, data=data).result == -errno.EACCES
+    assert call_ipc(far, porters.MSGSND, end, message).result == 0
+    assert far.expect(Type.ANSWER, waiting).data == message
+    removal = far.begin(Kind.IPC, Operation.CONTROL, owner=1, end=end, data=pack_caller())
+    assert home.expect(Type.REMOVED).value == 77
+    home.send(Frame(Type.CLEARED, Kind.IPC, end=end))
+    assert far.expect(Type.ANSWER, removal).result == 0
+    assert call_ipc(far, Operation.GET, QUEUE | 77).result == -errno.ENOENT
+
+
+@confined
+def test_an_heir_restores_a_system_v_queue(_home: Porter, far: Porter) -> None:
+    end = QUEUE | call_ipc(far, Operation.GET, QUEUE | 77, value=CREATE).result
+    message = struct.pack("q", 3) + b"text"
+    call_ipc(far, porters.MSGSND, end, message)
+    far.set_peers(2)
+    far.ping()
+    snapshot = Path(f"/run/ssi/objects/{Kind.IPC:d}-{end:016x}").read_bytes()[4:]
+    assert far.call(Kind.IPC, Operation.RESTORE, data=snapshot).result == 77
+    answer = far.call(Kind.IPC, porters.MSGRCV, end=end, size=99, data=pack_caller())
+    assert answer.data == message
+
+
+@confined
+def test_the_next_porter_of_an_heir_makes_later_snapshots(_home: Porter, far: Porter) -> None:
+    """A node that has run for longer has higher versions, which its heir takes over."""
+    end = QUEUE | call_ipc(far, Operation.GET, QUEUE | 77, value=CREATE).result
+    message, inherited = struct.pack("q", 3) + b"text", 1 << 62
+    call_ipc(far, porters.MSGSND, end, message)
+    far.set_peers(2)
+    far.ping()
+    snapshot = Path(f"/run/ssi/objects/{Kind.IPC:d}-{end:016x}").read_bytes()[4:]
+    far.call(Kind.IPC, Operation.RESTORE, data=struct.pack("Q", inherited) + snapshot[8:])
+    for _ in range(2):
+        far.replace()
+        answer = far.call(Kind.IPC, Operation.RESTORE, data=snapshot)  # answered with a new one
+        (version,) = struct.unpack_from("Q", answer.snapshot)
+        assert version > inherited
+        inherited = version
+
+
+@confined
+def test_the_end_of_a_process_undoes_its_semop(_home: Porter, far: Porter) -> None:
+    end = call_ipc(far, Operation.GET, 78, value=CREATE, result=1).result
+    assert call_ipc(far, porters.SEMOP, end, struct.pack("Hhh", 0, 2, UNDO)).result == 0
+    assert call_ipc(far, Operation.CONTROL, end, value=GETVAL).result == 2
+    data = pack_caller(pid=8) + struct.pack("Hhh", 0, 0, 0)
+    zero = far.begin(Kind.IPC, porters.SEMOP, owner=1, end=end, result=-1, data=data)
+    call_ipc(far, Operation.ENDED, 0, value=7)
+    assert far.expect(Type.ANSWER, zero).result == 0
+    assert call_ipc(far, Operation.CONTROL, end, value=GETVAL).result == 0
+
+
+@confined
+def test_a_posix_queue_notifies_and_sorts_by_priority(_home: Porter, far: Porter) -> None:
+    def call(operation: int, **fields: object) -> Frame:
+        return far.call(Kind.QUEUE, operation, owner=1, **fields)
+
+    local = sandbox.call_libc("mq_open", b"/q", os.O_RDWR | os.O_CREAT, 0o600, None)
+    end = call(Operation.OPEN, value=os.O_RDWR, data=pack_caller() + b"q").result
+    assert call(Operation.NOTIFY, end=end, value=1).result == 0
+    for priority, text in ((1, b"low"), (5, b"high")):
+        assert call(porters.SEND, end=end, value=priority, data=text).result == 0
+    assert call(Operation.AWAIT, end=end).result == 1
+    assert select.select([local], [], [], 0)[0]
+    answers = [call(porters.RECEIVE, end=end, value=8192) for _ in "12"]
+    assert [(answer.value, answer.data) for answer in answers] == [(5, b"high"), (1, b"low")]
+    assert call(Operation.CLOSE, end=end).result == 0
+
+
+@confined
+def test_a_repeated_call_runs_once(home: Porter, _far: Porter) -> None:
+    reader, writer = os.pipe()
+    call = Frame(Type.CALL, Kind.FILE, Operation.WRITE, end=add_ghost(home, writer), data=b"once")
+    for _line in range(2):
+        with porters.connect_as_peer(2, 1) as line:
+            line.sendall(call.pack())
+            assert Frame.unpack(porters.receive_frame(line)).result == 4
+    assert os.read(reader, 99) == b"once"
+
+
+# -- frames that once broke a porter -----------------------------------------------------------
+
+
+@confined
+def test_a_freeze_can_be_cancelled(home: Porter, far: Porter) -> None:
+    far.set_peers(1, 2, 3)  # node 3 never answers
+    far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=GHOST))
+    end, process = add_relay(far, os.pipe()[0], GHOST)
+    freeze = far.begin(Kind.RELAY, Operation.FREEZE, [process.fileno()], end=end, data=b"/frozen")
+    far.send(Frame(Type.CANCEL, Kind.RELAY, owner=2, id=freeze))
+    assert far.expect(Type.ANSWER, freeze).result == -errno.EINTR
+    far.send(Frame(Type.DONE, Kind.RELAY, owner=2, id=freeze))
+    far.ping(owner=home.node)
+    assert far.call(Kind.RELAY, Operation.CONTINUE, end=end).result == 0
+
+
+@confined
+def test_a_peer_may_close_the_far_end_of_a_relay(home: Porter, far: Porter) -> None:
+    _peer, theirs = socket.socketpair()
+    end, _process = add_relay(home, theirs.fileno())
+    assert far.call(Kind.FILE, Operation.CLOSE, owner=1, end=end - 1).result == 0
+    assert home.call(Kind.RELAY, Operation.CLOSE, end=end).result in (0, -errno.ESRCH)
+
+
+@confined
+def test_progress_beyond_the_end_of_a_write_is_ignored(_home: Porter, far: Porter) -> None:
+    listener = socket.create_server(("127.0.0.3", porters.PORT))
+    far.set_peers(1, 2, 3)
+    far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=GHOST))
+    kernel = far.open_channel()
+    kernel.send(pack_fuse(porters.FUSE_WRITE, 2, pack_io(GHOST, 4, b"data")))
+    line = listener.accept()[0]
+    assert [porters.receive_frame(line) for _ in "12"][1].endswith(b"data")
+    ping = far.begin(Kind.PROCESS, Operation.CLOSE, owner=3)
+    porters.receive_frame(line)
+    line.sendall(Frame(porters.PART, id=2, result=5).pack())
+    line.sendall(Frame(Type.ANSWER, Kind.PROCESS, id=ping).pack())
+    far.expect(Type.ANSWER, ping)
+    far.send(Frame(Type.ROUTE, id=GHOST, owner=3, end=2 * GHOST))
+    assert Frame.unpack(porters.receive_frame(line)).data == b"data"
+
+
+@confined
+def test_a_snapshot_with_too_many_messages_is_refused(home: Porter, _far: Porter) -> None:
+    about = struct.pack("8I", 0o600, 0, 0, 1, 64, 2, 0, 0)
+    data = pack_snapshot(9) + about + struct.pack("II", 1, 0) * 2
+    assert home.call(Kind.QUEUE, Operation.RESTORE, data=data).result == -errno.EIO
+
+
+@confined
+def test_huge_values_of_a_snapshot_are_limited(home: Porter, far: Porter) -> None:
+    about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 1, 0, 0)
+    data = pack_snapshot(9) + about + struct.pack("ii", 2**31 - 1, 1)
+    assert home.call(Kind.IPC, Operation.RESTORE, data=data).result == 79
+    assert call_ipc(far, Operation.CONTROL, 9, value=GETVAL).result == 32767
+
+
+@confined
+def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: Porter) -> None:
+    about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 0, 16384, 0)
+    answer = struct.pack("IIQQqII", 2, 260_000, 5, 0, 0, 0, Operation.CLOSE) + bytes(260_000)
+    snapshot = pack_snapshot(QUEUE | 9) + about + answer
+    with porters.connect_as_peer(2, 1) as line:
+        message = pack_caller() + struct.pack("q", 1) + bytes(8000)
+        for frame in (
+            Frame(Type.CALL, Kind.IPC, Operation.RESTORE, id=1, data=snapshot),
+            Frame(Type.CALL, Kind.IPC, porters.MSGSND, id=2, end=QUEUE | 9, data=message),
+            Frame(Type.CALL, Kind.IPC, Operation.LOOK, id=5, end=QUEUE | 9),
+        ):
+            line.sendall(frame.pack())
+            answered = Frame.unpack(porters.receive_frame(line))
+            assert answered.result >= 0
+            assert len(answered.data) < 30_000

@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Files that a process has, by the names that they have now."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.files import links
+from ssi.node.migration.files.belongings import Belongings
+from support.children import standing
+
+
+def test_a_file_that_has_another_name(tmp_path: Path) -> None:
+    first, second, away = tmp_path / "first", tmp_path / "second", tmp_path / "away"
+    first.touch()
+    with first.open("rb") as file, standing(file) as process:
+        second.hardlink_to(first)
+        first.unlink()
+        found = Belongings.read(process.pid).descriptors[0]
+        assert found
+        assert found.path == str(second)
+        assert list(links.find_obstacles(process.pid)) == []
+        away.mkdir()
+        second.rename(away / "second")
+        words = f"its file {first} has another name now, in another directory"
+        assert list(links.find_obstacles(process.pid)) == [words]
+        with pytest.raises(CannotMove, match=words):
+            Belongings.read(process.pid)

@@ -1,0 +1,296 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Obstacles to a move, looked for in real processes."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from ssi.node.base.caller import Caller, read_caller
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.obstacles import obstacles, sharing
+from ssi.node.migration.obstacles.obstacles import NAMESPACES, Usual, check_right, list_obstacles
+from ssi.node.process import descriptors
+from ssi.node.process.holding import find_stop
+from support.clusters import wait_until
+
+HEAD = "import ctypes, os, select, signal, socket, sys, mmap\n"
+TAIL = "\nprint('ready', flush=True)\nsys.stdin.read()\n"
+
+
+@pytest.fixture(autouse=True)
+def _root_of_this_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (obstacles, descriptors):
+        monkeypatch.setattr(module, "SYSROOT", Path("/"))
+
+
+def usual() -> Usual:
+    """Return the namespaces and the count of filters of this process."""
+    status = Path("/proc/self/status").read_text()
+    filters = re.search(r"^Seccomp_filters:\s*(\d+)", status, re.MULTILINE)
+    namespaces = {name: {Path(f"/proc/self/ns/{name}").stat().st_ino} for name in NAMESPACES}
+    return Usual(namespaces, int(filters[1]) if filters else 0)
+
+
+@contextlib.contextmanager
+def running(code: str) -> Iterator[subprocess.Popen[str]]:
+    """A process that has run `code`, and waits."""
+    with subprocess.Popen(
+        [sys.executable, "-c", HEAD + code + TAIL], cwd="/", text=True,
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+        # Avoid an orphaned process group, which a terminal's signals do not stop.
+        process_group=0,
+    ) as process:  # fmt: skip
+        try:
+            assert process.stdout
+            assert process.stdout.readline() == "ready\n"
+            yield process
+        finally:
+            process.kill()
+
+
+def test_locks(tmp_path: Path) -> None:
+    code = f"import fcntl; file = open('{tmp_path}/file', 'w'); fcntl.lockf(file, fcntl.LOCK_EX)"
+    assert look(code) == []
+    lease = code.replace("lockf(file, fcntl.LOCK_EX)", "fcntl(file, fcntl.F_SETLEASE, 1)")
+    assert look(lease) == [f"the process holds a lock of {tmp_path}/file, a lease"]
+
+
+def look(code: str) -> list[str]:
+    with running(code) as process:
+        return list_obstacles(process.pid, usual())
+
+
+def test_a_plain_process_can_move() -> None:
+    assert look("") == []
+
+
+def test_what_comes_along_is_no_obstacle() -> None:
+    assert look(
+        "kept = [socket.socketpair(), os.pipe(), select.epoll(), socket.socket(), "
+        "os.memfd_create('m'), open('/dev/null'), open('/etc/passwd'), mmap.mmap(-1, 4096)]"
+    ) == []  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("a = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)",
+         "descriptor 3 is a netlink socket"),
+        ("a = socket.socket(socket.AF_UNIX); a.bind('\\0ssi-test-' + str(os.getpid())); a.listen()",
+         "descriptor 3 is a Unix socket that listens"),
+        ("a = os.pidfd_open(os.getpid())", "descriptor 3 is a descriptor of pidfd"),
+        ("a = os.open('/dev/ptmx', os.O_RDWR)", "descriptor 3 is the device /dev/ptmx"),
+        ("a = open('/proc/self/stat')", r"descriptor 3 is this node's own: /proc/\d+/stat"),
+        ("os.chdir('/proc/self')", r"its working directory is this node's own: /proc/\d+"),
+        ("ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)\n"
+         "class F(ctypes.Structure): _fields_ = [('n', ctypes.c_ushort), ('p', ctypes.c_void_p)]\n"
+         "code = (ctypes.c_uint64 * 1)(0x7fff000000000006)\n"
+         "assert not ctypes.CDLL(None).prctl(22, 2, ctypes.byref(F(1, ctypes.addressof(code))))",
+         "the process has a seccomp filter of its own"),
+        ("assert ctypes.CDLL(None).ptrace(0, 0, 0, 0) == 0", r"process \d+ traces this process"),
+    ],
+)  # fmt: skip
+def test_an_obstacle_has_a_name(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The files of procfs are not on a node's root.
+    monkeypatch.setattr(
+        descriptors, "SYSROOT", Path("/nowhere" if "/proc/self" in code else "/")
+    )  # fmt: skip
+    found = look(code)
+    assert any(re.fullmatch(words, line) for line in found), found
+
+
+def sleeps(pid: int) -> bool:
+    """Return whether a process waits for a signal."""
+    return Path(f"/proc/{pid}/syscall").read_text().startswith("34 ")
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("a, b = socket.socketpair()\nif not os.fork(): a.close(); signal.pause()\nb.close()", []),
+        ("a, b = socket.socketpair()\nif not os.fork(): signal.pause()\nb.close()",
+         ["descriptor 3 is a Unix socket that process {child} has as well"]),
+        ("a, b = socket.socketpair()\nif not os.fork(): b.close(); signal.pause()",
+         ["descriptor 3 is a Unix socket that process {child} has as well"]),
+        ("a, b = socket.socketpair(type=socket.SOCK_SEQPACKET)\n"
+         "if not os.fork(): a.close(); signal.pause()\nb.close()", []),
+        ("a, b = socket.socketpair(); socket.send_fds(b, [b'x'], [0])\n"
+         "if not os.fork(): a.close(); signal.pause()\nb.close()",
+         ["descriptor 3 is a Unix socket with descriptors that are not received yet"]),
+        ("a, b = socket.socketpair(); a.setsockopt(1, socket.SO_PASSCRED, 1)\n"
+         "if not os.fork(): a.close(); signal.pause()\nb.close()",
+         ["descriptor 3 is a Unix socket that receives credentials (SO_PASSCRED)"]),
+        ("c = socket.socket(socket.AF_UNIX)\n"
+         "c.bind('\\0ssi-test-' + str(os.getpid())); c.listen()\n"
+         "a = socket.socket(socket.AF_UNIX); a.connect(c.getsockname())\n"
+         "d, _ = c.accept(); c.close()\n"
+         "if not os.fork(): a.close(); signal.pause()\nd.close()",
+         ["descriptor 4 is a Unix socket connected by the name @ssi-test-{parent}"]),
+    ],
+    ids=["a-pair", "shared", "both", "messages", "descriptors", "credentials", "a-name"],
+)  # fmt: skip
+def test_a_pair_with_another_process(
+    code: str, words: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(descriptors, "origin_of", lambda _: 1)
+    with running(code) as process:
+        child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+        wait_until(lambda: sleeps(child), "the child has done its part")
+        found = list_obstacles(process.pid, usual())
+        saved = list_obstacles(process.pid, usual(), to_leave=False)
+        os.kill(child, signal.SIGKILL)
+        assert found == [word.format(child=child, parent=process.pid) for word in words]
+        if "if not os.fork(): a.close()" in code and "_UNIX" not in code:
+            assert saved == ["descriptor 3 is a Unix socket to another process"]
+
+
+CLONE = """
+if ctypes.CDLL(None).syscall(56, {flags} | signal.SIGCHLD, 0, 0, 0, 0) == 0: signal.pause()
+"""
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("a = mmap.mmap(-1, 4096)", "the process shares anonymous memory with process {child}"),
+        ("a = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)", ""),
+        ("a = os.memfd_create('m')", "the process shares memory, /memfd:m, with process {child}"),
+        ("b = os.memfd_create('m'); os.ftruncate(b, 9); a = mmap.mmap(b, 9); os.close(b)",
+         "the process shares memory, /memfd:m, with process {child}"),
+        ("a = os.eventfd(0)", "descriptor 3 is an eventfd that process {child} has as well"),
+        ("a = select.epoll()", "descriptor 3 is an epoll that process {child} has as well"),
+        ("a = ctypes.CDLL(None).inotify_init()",
+         "descriptor 3 is an inotify that process {child} has as well"),
+        ("a = ctypes.CDLL(None).timerfd_create(0, 0)",
+         "descriptor 3 is a timer that process {child} has as well"),
+    ],
+)  # fmt: skip
+def test_what_a_child_has_as_well(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    check_shared(f"{code}\nif not os.fork(): signal.pause()", words, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("flags", "words"),
+    [
+        (0x400, "the process shares its table of descriptors with process {child}"),
+        (0x200, "the process shares its working directory with process {child}"),
+        (0, ""),
+    ],
+)
+def test_a_table_that_a_child_has_as_well(
+    flags: int, words: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check_shared(CLONE.format(flags=flags), words, monkeypatch)
+
+
+def test_one_reason_for_all_processes_that_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    code = "a, b = mmap.mmap(-1, 4096), os.eventfd(0)" + "\nif not os.fork(): signal.pause()" * 3
+    with running(code) as process:
+        listed = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()
+        children = sorted(map(int, listed.split()))
+        monkeypatch.setattr(descriptors, "origin_of", lambda pid: int(pid in children))
+        found = list_obstacles(process.pid, usual())
+        os.killpg(process.pid, signal.SIGKILL)
+    assert found == [
+        f"descriptor 3 is an eventfd that process {children[0]} and 2 more have as well",
+        f"the process shares anonymous memory with process {children[0]} and 2 more",
+    ]
+
+
+def check_shared(code: str, words: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that an object shared with a child keeps a process from moving until the child ends."""
+    with running(code) as process:
+        child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+        monkeypatch.setattr(descriptors, "origin_of", lambda pid: int(pid == child))
+        wait_until(lambda: sleeps(child), "the child has done its part")
+        assert list_obstacles(process.pid, usual()) == (
+            [words.format(child=child)] if words else []
+        )
+        os.kill(child, signal.SIGKILL)
+        wait_until(lambda: state_of(child) == "Z", "the child has ended")
+        assert list_obstacles(process.pid, usual()) == []
+
+
+def state_of(pid: int) -> str:
+    """Return a process's state, as in /proc."""
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+
+
+ONE_AFTER_ANOTHER = """
+counter = os.eventfd(0)
+while True:
+    child = os.fork() or os._exit(len(os.read(0, 1)))
+    print("ready", flush=True)
+    os.waitpid(child, 0)
+"""
+
+
+def test_a_child_that_has_just_been_forked_does_not_count(monkeypatch):
+    with running(ONE_AFTER_ANOTHER) as process:
+        listed = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+        monkeypatch.setattr(sharing, "list_others", lambda _: map(int, listed.read_text().split()))
+
+        def replace_child(_seconds):
+            print(end="x", file=process.stdin, flush=True)
+            assert process.stdout.readline() == "ready\n"
+
+        assert list(sharing.find_obstacles(process.pid))
+        monkeypatch.setattr(sharing.time, "sleep", replace_child)
+        assert not list(sharing.find_obstacles(process.pid))
+
+
+def test_who_stopped_a_process() -> None:
+    with running("") as process:
+        assert find_stop(process.pid) == 0
+        for number in (signal.SIGTTIN, signal.SIGSTOP):
+            os.kill(process.pid, number)
+            os.waitpid(process.pid, os.WUNTRACED)
+            found = list_obstacles(process.pid, usual())
+            assert found == (
+                ["the process was stopped by SIGTTIN and waits for its turn at the terminal"]
+                if number == signal.SIGTTIN else []
+            )  # fmt: skip
+            # The process is stopped again as soon as it has a CPU.
+            wait_until(lambda: state_of(process.pid) == "T", "it is stopped")
+            os.kill(process.pid, signal.SIGCONT)
+
+
+def test_who_has_ended_has_none() -> None:
+    with subprocess.Popen(["true"]) as process:
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        with pytest.raises(ProcessLookupError):
+            list_obstacles(process.pid, usual())
+    with pytest.raises(ProcessLookupError):
+        list_obstacles(process.pid, usual())
+
+
+def test_only_the_owner_may() -> None:
+    me = read_caller(os.getpid())
+    check_right(os.getpid(), me)
+    stranger = Caller(1, (4711, 4711, 4711), (1, 1, 1), ())
+    with pytest.raises(CannotMove, match="not yours"):
+        check_right(os.getpid(), stranger)
+
+
+def test_a_descriptor_that_is_reused_during_the_inspection() -> None:
+    code = """\
+import threading
+def reuse():
+    line, file = socket.socket(), open("/dev/null")
+    while True:
+        os.dup2(line.fileno(), 20)
+        os.dup2(file.fileno(), 20)
+threading.Thread(target=reuse, daemon=True).start()"""
+    with running(code) as process:
+        for _ in range(20):
+            found = list_obstacles(process.pid, usual())
+            assert all(one.startswith(("descriptor ", "the open files")) for one in found), found

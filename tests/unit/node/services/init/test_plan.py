@@ -1,0 +1,260 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which entries run where, in which order, and once."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from ssi.common.wire import decode, encode, load
+from ssi.node.cluster.state.init import (
+    How,
+    Phase,
+    Ran,
+    SetEntries,
+    SetLevel,
+    SetPhase,
+    SetShutdown,
+    Shutdown,
+)
+from ssi.node.cluster.state.inittab import BEFORE, parse_inittab
+from ssi.node.cluster.state.services import Claim, Hold, Release, Service, SetInstalled, is_free
+from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import Coming, NodeState, SetState
+from ssi.node.services.init.plan import is_through, list_lasting, list_tasks
+from support.operations import apply_all
+
+TABLE = """\
+id:3:initdefault:
+si::sysinit:/etc/sysinit
+na::sysinit@all:/etc/sysinit-of-each
+bw::bootwait:/etc/bootwait
+w3:3:wait:/etc/rc 3
+w4:4:wait:/etc/rc 4
+o3:34:once@2:/bin/once
+rs:34:respawn:/bin/service
+ge:345:respawn@all:/sbin/getty
+sd::shutdown:/etc/down
+"""
+
+
+SERVICES = """\
+id:3:initdefault:
+rc:2345:service:*  # the others
+al:345:service@all:ssh ntpd
+tw:3:service@2:nginx
+"""
+
+
+class Members:
+    """The state of some nodes, changed by operations only."""
+
+    def __init__(self, *nodes: int, text: str = TABLE) -> None:
+        self.state = State()
+        for node in nodes:
+            self.rise(node, f"boot-{node}")
+        self.read(text)
+
+    def rise(self, node: int, boot: str) -> None:
+        self.apply(Coming(node, boot, 1.0), SetState(node, boot, NodeState.UP, 1.0, "test"))
+
+    def read(self, text: str) -> None:
+        """Init goes by `text` from now on."""
+        table = parse_inittab(text)
+        assert not table.faults
+        self.apply(SetEntries(table.entries, "3"))
+
+    def apply(self, *operations) -> None:
+        self.state = apply_all(*operations, state=self.state)
+
+    def ids(self, node: int) -> list[str]:
+        return [task.entry.id for task in list_tasks(self.state, node)]
+
+    def keys(self, node: int) -> dict[str, str]:
+        return {task.entry.id: task.key for task in list_tasks(self.state, node)}
+
+    def finish(self, node: int, name: str) -> None:
+        """`node` has run the entry called `name`."""
+        (task,) = [t for t in list_tasks(self.state, node) if t.entry.id == name]
+        self.apply(Ran(task.mark))
+
+    def kill(self, node: int) -> None:
+        boot = self.state.view.boot_of(node)
+        self.apply(SetState(node, boot, NodeState.KCLEANUP, 2.0, "test"))
+
+
+def up(*nodes: int) -> Members:
+    """Members that have finished the boot entries."""
+    members = Members(*nodes)
+    members.finish(1, "si")
+    for node in nodes:
+        members.finish(node, "na")
+    members.finish(1, "bw")
+    members.finish(1, "w3")
+    return members
+
+
+def test_all_nodes_wait_for_the_clusters_boot_entries() -> None:
+    members = Members(1, 2)
+    assert (members.ids(1), members.ids(2)) == (["si"], [])
+    members.finish(1, "si")
+    assert (members.ids(1), members.ids(2)) == (["na"], ["na"])
+    members.finish(2, "na")
+    # Node 2 waits for the init node's pending entry, which waits for that node's own first entry.
+    assert (members.ids(1), members.ids(2)) == (["na"], [])
+    members.finish(1, "na")
+    assert (members.ids(1), members.ids(2)) == (["bw"], [])
+    assert not is_through(members.state, actions=BEFORE)
+    members.finish(1, "bw")
+    assert is_through(members.state, actions=BEFORE)
+    members.finish(1, "w3")
+    assert (members.ids(1), members.ids(2)) == (["rs", "ge"], ["o3", "ge"])
+
+
+def test_a_node_that_joins_later_runs_only_its_own() -> None:
+    members = up(1)
+    members.rise(3, "b")
+    assert members.ids(3) == ["na"]
+    members.finish(3, "na")
+    assert members.ids(3) == ["ge"]
+
+
+def test_the_next_init_node_runs_services_and_nothing_that_has_been_run() -> None:
+    members = up(1, 2, 3)
+    members.finish(2, "o3")
+    members.kill(1)
+    assert members.ids(1) == []
+    assert members.ids(2) == ["rs", "ge"]
+    assert members.ids(3) == ["ge"]
+
+
+def test_the_next_init_node_runs_unfinished_entries() -> None:
+    members = Members(1, 2)
+    members.kill(1)
+    assert members.ids(2) == ["si"]
+
+
+def test_entries_of_both_runlevels_survive_a_change() -> None:
+    members = up(1, 2)
+    before = members.keys(1)
+    members.finish(2, "o3")
+    members.apply(SetLevel("4"))
+    assert members.ids(1) == ["w4"]
+    assert members.ids(2) == []
+    members.finish(1, "w4")
+    assert members.keys(1) == before
+    # Once means once in each runlevel.
+    assert members.ids(2) == ["o3", "ge"]
+
+
+def test_another_command_is_another_run() -> None:
+    members = up(1)
+    before = members.keys(1)
+    table = parse_inittab(TABLE.replace("/bin/service", "/bin/service -v"))
+    members.apply(SetEntries(table.entries, "2"))
+    after = members.keys(1)
+    assert members.state.init.level == "3"
+    assert after["ge"] == before["ge"]
+    assert after["rs"] != before["rs"]
+
+
+def test_a_shutdown_runs_its_entries_and_then_nothing() -> None:
+    members = up(1, 2)
+    shutdown = Shutdown(How.REBOOT, 5.0, "me", "", Phase.PLANNED)
+    members.apply(SetShutdown(shutdown))
+    assert members.ids(1) == ["rs", "ge"]
+    members.apply(SetPhase(Phase.STOPPING))
+    assert (members.ids(1), members.ids(2)) == (["sd"], [])
+    members.apply(SetShutdown(None))
+    members.apply(SetShutdown(dataclasses.replace(shutdown, how=How.HALT)))
+    assert members.state.init.shutdown
+    assert members.state.init.shutdown.how == "reboot"
+    assert not is_through(members.state, actions=("shutdown",))
+    members.finish(1, "sd")
+    assert is_through(members.state, actions=("shutdown",))
+    members.apply(SetPhase(Phase.LEAVING))
+    members.apply(SetPhase(Phase.STOPPING))
+    assert (members.ids(1), members.ids(2)) == ([], [])
+
+
+def test_a_planned_shutdown_can_be_changed_and_cancelled() -> None:
+    members = up(1)
+    for how in (How.REBOOT, How.HALT):
+        members.apply(SetShutdown(Shutdown(how, 5.0, "me", "", Phase.PLANNED)))
+    assert members.state.init.shutdown
+    assert members.state.init.shutdown.how == "halt"
+    members.apply(SetShutdown(None))
+    assert members.state.init.shutdown is None
+
+
+def test_the_state_of_init_survives_a_round_trip() -> None:
+    members = up(1, 2)
+    members.apply(SetLevel("5"))
+    members.apply(SetShutdown(Shutdown(How.HALT, 5.0, "me", "x", Phase.PLANNED)))
+    assert load(State, decode(encode(members.state))) == members.state
+
+
+def test_marks_of_former_lives_are_not_kept() -> None:
+    members = up(1, 2)
+    members.kill(2)
+    members.apply(SetLevel("4"))
+    members.finish(1, "w4")
+    assert not [mark for mark in members.state.init.done if "boot-2" in mark.life]
+
+
+def with_services(*nodes: int, installed: dict[str, str]) -> Members:
+    """Members with services for which packages have made links."""
+    members = Members(*nodes, text=SERVICES)
+    members.apply(SetInstalled(tuple(Service(*one) for one in installed.items())))
+    return members
+
+
+def hold(members: Members, service: str, node: int, operation=Hold) -> None:
+    boot = members.state.view.boot_of(node)
+    members.apply(operation(Claim(service, node, boot)))
+
+
+def test_services_run_where_a_line_says() -> None:
+    installed = {"cron": "2345", "ssh": "2345", "nginx": "345", "rescue": "2", "atd": "345"}
+    members = with_services(1, 2, 3, installed=installed)
+    assert members.ids(1) == ["rc/cron", "rc/ssh", "rc/atd"]
+    assert members.ids(2) == ["rc/ssh", "rc/nginx"]
+    assert members.ids(3) == ["rc/ssh"]
+    members.kill(1)
+    assert members.ids(2) == ["rc/cron", "rc/ssh", "rc/nginx", "rc/atd"]
+    members.apply(SetLevel("2"))
+    assert members.ids(2) == ["rc/cron", "rc/rescue"]
+
+
+def test_without_a_line_for_services_none_is_started() -> None:
+    members = up(1)
+    members.apply(SetInstalled((Service("cron", "2345"),)))
+    assert members.ids(1) == ["rs", "ge"]
+
+
+def test_a_service_waits_for_the_node_that_gives_it_up() -> None:
+    members = with_services(1, 2, installed={"cron": "2345"})
+    hold(members, "cron", 1)
+
+    def free(node: int) -> bool:
+        (task,) = list_tasks(members.state, node)
+        return is_free(members.state.services, task.entry, members.state.view)
+
+    assert free(1)
+    members.read(SERVICES.replace("service:*", "service@2:*"))
+    assert not members.ids(1)
+    assert not free(2)
+    hold(members, "cron", 1, Release)
+    assert free(2)
+    hold(members, "cron", 1)
+    members.kill(1)
+    assert free(2), "who is dead has nothing"
+
+
+def test_running_entries_continue_while_init_waits_for_a_new_entry() -> None:
+    members = up(1)
+    running = members.keys(1)
+    members.read("nw:3:wait:/bin/new\n" + TABLE)
+    assert members.ids(1) == ["nw"]
+    assert list_lasting(members.state, 1) == set(running.values())
+    members.read(TABLE.replace("rs:34:respawn:/bin/service\n", ""))
+    assert list_lasting(members.state, 1) == {running["ge"]}

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Why a process was moved, or was not."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+import pytest
+
+from ssi.node.services.leveller.choice import Job, Load
+from ssi.node.services.leveller.reasons import Cause, Standing, explain_move, explain_stay
+
+IDLE = Load(0.0, 1, 1.0, 1000, 800)
+BUSY = dataclasses.replace(IDLE, wanted=2.0)
+JOB = Job(40000, 1.0, 60.0, 60.0, 10)
+STANDING = Standing(1, is_on=True, is_subject=True, obstacles=[], job=JOB)
+
+
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [
+        ({"is_on": False}, "the load leveller is off here"),
+        ({"is_subject": False}, "the process is not below bash-ll"),
+        (
+            {"obstacles": ["it is pinned", "a lock"]},
+            "the process cannot move: it is pinned; a lock",
+        ),
+        ({"job": None}, "hardly uses the CPU"),
+        ({"job": dataclasses.replace(JOB, here_s=0.5)}, "has been here for 0.5 s, and stays 1 s"),
+        ({"job": dataclasses.replace(JOB, here_s=2, has_moved=True)}, "stays 5 s at least"),
+        ({}, "the process is about to go to node2"),
+    ],
+)
+def test_why_it_stays(changes: dict[str, Any], said: str) -> None:
+    standing = dataclasses.replace(STANDING, **changes)
+    assert said in explain_stay(standing, {1: BUSY, 2: IDLE})
+
+
+def test_no_other_node_is_better() -> None:
+    assert "nothing is known of other nodes" in explain_stay(STANDING, {1: BUSY})
+    said = explain_stay(STANDING, {1: BUSY, 2: BUSY})
+    assert "no node would serve the process better: node1 has 2.0 processes for each CPU" in said
+
+
+def test_why_it_was_moved() -> None:
+    assert "node3 had 2.0 processes" in explain_move(Cause.BALANCE, 3, BUSY, IDLE)
+    assert "short of memory, with 800 MB free" in explain_move(Cause.MEMORY, 3, BUSY, IDLE)
+    assert explain_move(Cause.LEAVING, 3, BUSY, IDLE) == "node3 was leaving the cluster"

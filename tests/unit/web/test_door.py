@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Who may try the secret of `ssi web`, and how often."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.client
+import json
+import socket
+import threading
+
+import pytest
+import wsproto
+from wsproto.events import AcceptConnection, CloseConnection, Request, TextMessage
+from wsproto.frame_protocol import CloseReason
+
+from ssi.common.errors import Denied
+from ssi.web import server
+from ssi.web.door import Door
+
+SECRET = "mole-hill-77"
+HELLO = TextMessage(json.dumps({"secret": SECRET}))
+
+
+@pytest.fixture
+def port(tmp_path, monkeypatch):
+    """A server without a cluster: an admitted request that names no verb is a protocol error."""
+    (tmp_path / "xterm").mkdir()
+    monkeypatch.setattr(server, "STATIC", tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        running = server.make_server(server.Site(None, Door(SECRET, "password")), None, None)
+        thread = threading.Thread(target=running.run, args=([listener],))
+        thread.start()
+        yield listener.getsockname()[1]
+        running.should_exit = True
+        thread.join()
+
+
+def post(port, origin):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as line:
+        line.request("POST", "/action", HELLO.data, {"Origin": origin})
+        return json.load(line.getresponse())["error"]
+
+
+def open_channel(port, origin, hello=HELLO):
+    """Return the server's first error, or the code with which the server closes."""
+    client = wsproto.WSConnection(wsproto.ConnectionType.CLIENT)
+    with socket.create_connection(("127.0.0.1", port), 60) as line:
+        headers = [(b"Origin", origin.encode())]
+        line.sendall(client.send(Request(f"127.0.0.1:{port}", "/channel", extra_headers=headers)))
+        while data := line.recv(4096):
+            client.receive_data(data)
+            for event in client.events():
+                if isinstance(event, AcceptConnection):
+                    line.sendall(client.send(hello))
+                elif isinstance(event, TextMessage):
+                    return json.loads(event.data)["error"]
+                elif isinstance(event, CloseConnection):
+                    return event.code
+    return None
+
+
+@pytest.mark.parametrize("ask", [post, open_channel])
+def test_only_the_servers_own_page_may_try_the_secret(port, ask):
+    assert ask(port, f"http://127.0.0.1:{port}") == "protocol"
+    for origin in "http://example.org", "http://127.0.0.1:1", "null", "http://[":
+        assert ask(port, origin) == "denied"
+
+
+def test_the_server_does_not_collect_an_endless_message(port):
+    endless = TextMessage("x" * (server.MAX_MESSAGE + 1), message_finished=False)
+    assert open_channel(port, f"http://127.0.0.1:{port}", endless) == CloseReason.MESSAGE_TOO_BIG
+
+
+def test_all_strangers_share_one_guess_and_do_not_delay_the_owner(monkeypatch):
+    monkeypatch.setattr("ssi.web.door.GUESS_S", 3600)
+
+    async def try_all():
+        door = Door(SECRET, "password")
+        await door.admit("127.0.0.1", {"secret": SECRET})
+        with pytest.raises(Denied):
+            await door.admit("127.0.0.2", {"secret": "guess"})
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(door.admit("127.0.0.3", {"secret": "guess"}), 0.1)
+        await asyncio.wait_for(door.admit("127.0.0.1", {"secret": SECRET}), 60)
+
+    asyncio.run(try_all())
