@@ -193,14 +193,33 @@ def test_a_python_pool_uses_all_nodes(calm_trio: Cluster) -> None:
     assert set(done) == ALL
 
 
+def install_make(cluster: Cluster) -> None:
+    if cluster.try_run(1, "make", "--version").status:
+        install_packages(cluster, "make")
+
+
 def test_make_uses_all_nodes(calm_trio: Cluster) -> None:
-    install_packages(calm_trio, "make")
+    install_make(calm_trio)
     rules = "all: 1 2 3 4 5 6 7 8 9\n%:\n\t@python3 /var/tmp/work.py\n"
     for name, text in ("Makefile", rules), ("work.py", WORK):
         calm_trio.run(1, "sh", "-c", f"cat >/var/tmp/{name}", given=text.encode())
     said = calm_trio.run(1, "bash-ll", "-c", "nproc; make -s -j$(nproc) -f /var/tmp/Makefile")
     assert said.split()[0] == "3"
     assert set(said.split()[1:]) == ALL
+
+
+def test_make_stays_on_a_busy_node_and_its_jobs_begin_elsewhere(calm_trio: Cluster) -> None:
+    install_make(calm_trio)
+    rules = "all:\n\t@where_pid $$PPID; /var/tmp/job\n"
+    calm_trio.run(1, "sh", "-c", "cat >/var/tmp/Makefile", given=rules.encode())
+    # A new file, as the leveller remembers which programs were light.
+    calm_trio.run(1, "cp", "/bin/hostname", "/var/tmp/job")
+    with burning(calm_trio, 1, 3, below="bash") as pids:
+        # The leveller ignores the load of young processes.
+        wait_until(lambda: int(calm_trio.run(1, "ps", "-o", "times=", str(pids[2]))) >= 2, "a load")
+        make, job = calm_trio.run(1, "bash-ll", "-c", "make -s -f /var/tmp/Makefile").split()
+    assert make == "1"
+    assert job in {"node2", "node3"}
 
 
 # Begins three children when it gets a signal; each is busy once it has got that signal too.

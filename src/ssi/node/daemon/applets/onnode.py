@@ -80,7 +80,7 @@ class Onnode:
         if len(request.argv) < 4 or not request.argv[1].isdigit():
             raise UsageError("place INODE PATH WORD...: native/lib/levelled.c calls this applet")
         inode, program = int(request.argv[1]), list(request.argv[2:])
-        placement = self._leveller.place(inode, request.pid)
+        placement = self._leveller.place(inode, program[0], request.pid)
         options = argparse.Namespace(node=placement.node, pin=False)
         try:
             status = await self._run(request, output, options, program)

@@ -38,6 +38,9 @@ FORGOTTEN_S = 300.0
 LOCAL = ("usr/bin/hostname", "usr/bin/uname", "usr/lib/ssi/command", "usr/bin/onnode")
 """Programs that always begin where they are called: they tell of the node, or ask its daemon."""
 
+DISPATCHERS = frozenset({"make", "gmake", "ninja", "xargs", "parallel"})
+"""Programs that begin where they are called: elsewhere, their jobs could not be placed."""
+
 
 def choose_node(loads: Mapping[int, Load], own: int) -> int:
     """Return where a new process that works begins."""

@@ -33,6 +33,7 @@ from ssi.node.services.leveller.choice import Job, Load, Move
 from ssi.node.services.leveller.loads import Loads
 from ssi.node.services.leveller.measuring import describe
 from ssi.node.services.leveller.placing import (
+    DISPATCHERS,
     Placement,
     Placing,
     choose_node,
@@ -229,9 +230,11 @@ class Leveller:
         except OSError:
             return False
 
-    def place(self, inode: int, pid: int) -> Placement:
+    def place(self, inode: int, path: str, pid: int) -> Placement:
         """Return where a program begins that process `pid` executes."""
         own = self._cluster.node
+        if Path(path).name in DISPATCHERS:
+            return self._placing.begin(inode, pid, own, own)
         # A shell's load before an exec says nothing about the load afterwards.
         self.loads.forget_ended(pid)
         loads = dict(self._list_allowed())
