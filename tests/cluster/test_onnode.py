@@ -299,6 +299,26 @@ def test_a_stand_in_that_does_not_end_holds_nobody_up(trio: Cluster) -> None:
     trio.run(1, "kill", child)
 
 
+def test_a_start_without_an_answer_is_not_called_a_failure(trio: Cluster) -> None:
+    """The load leveller starts a program at home after a failure, so it would run twice."""
+    script = "onnode 2 sleep 1000 >/dev/null 2>&1 & echo $$ $!; read x; onnode 2 true 2>&1; echo $?"
+    shell = trio.start(1, "bash", "-c", script)
+    assert shell.stdin
+    assert shell.stdout
+    parent, child = shell.stdout.readline().decode().split()
+    wait_until(lambda: trio.try_run(2, "pgrep", "-x", "sleep", "-P", parent).out, "it runs")
+    assert run_in_ramdisk(trio, 2, f"kill -STOP {parent}").status == 0
+    shell.stdin.write(b"\n")
+    shell.stdin.flush()
+    unread = "ss -Hx | grep -E '^u_seq +ESTAB +[1-9]'"
+    wait_until(lambda: bash(trio, 2, unread), "the stand-in has the request")
+    assert run_in_ramdisk(trio, 2, f"kill -KILL {parent}").status == 0
+    said = shell.communicate()[0].decode()
+    trio.try_run(1, "kill", child)
+    assert "true may run unattended" in said
+    assert said.endswith("126\n")
+
+
 @pytest.mark.slow
 def test_who_waits_for_the_start_hears_signals(trio: Cluster) -> None:
     stopped = stop_daemon(trio, 2, 12)

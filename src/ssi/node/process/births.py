@@ -23,7 +23,7 @@ from ssi.node.process.device import Device
 from ssi.node.process.lifecycle.body import Body, Phase, on_drop
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.process.standins import StandIns
-from ssi.node.userland.launcher import LEADS, Program
+from ssi.node.userland.launcher import LEADS, Program, Unanswered
 from ssi.node.userland.runner import receive_request
 
 
@@ -81,6 +81,9 @@ class Births:
         except OSError as error:
             self._bodies.apply(body, on_drop)
             return StartFailure(error.errno or errno.EIO, str(error.filename or ""))
+        except Unanswered:
+            self._bodies.apply(body, on_drop)
+            return StartFailure(errno.EOWNERDEAD, "")
         except BaseException:
             self._bodies.apply(body, on_drop)
             raise

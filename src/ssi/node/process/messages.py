@@ -25,6 +25,7 @@ Signals = Annotated[int, range(2**64)]
 
 class StartFailure(Record):
     error: Errno
+    """EOWNERDEAD: the launcher or stand-in ended during the start, and the program may run."""
     what: str
     """The path that has caused the error, if any."""
 

@@ -167,6 +167,10 @@ async def wait_freed(pid: int) -> bool:
     )
 
 
+class Unanswered(SsiError):
+    """The launcher ended during a start: the program may run."""
+
+
 class Launcher:
     """Starts programs in the userland; one connection, opened again if it breaks."""
 
@@ -288,7 +292,7 @@ class Launcher:
             what = program.cwd if at_directory or not program.argv else program.argv[0]
             raise OSError(error, os.strerror(error), what)
         if key not in self._jobs:
-            raise SsiError("the launcher is gone")
+            raise Unanswered("the launcher is gone")
         return self._jobs[key].pid
 
     async def become(self, program: Program, fds: Sequence[int], numbers: Sequence[int]) -> None:

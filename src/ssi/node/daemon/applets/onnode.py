@@ -47,6 +47,13 @@ class NotFound(NotStarted):
     exit_status = NOT_FOUND
 
 
+class MayRun(SsiError):
+    """The command may have started on the target node, so it must not start anywhere else."""
+
+    code = "may-run"
+    exit_status = NOT_EXECUTABLE
+
+
 class Onnode:
     """The command, by all its names."""
 
@@ -127,6 +134,8 @@ class Onnode:
         if failure:
             self._ghosts.apply(ghost, on_forget)
             error, what = failure.error, failure.what or command[0]
+            if error == errno.EOWNERDEAD:
+                raise MayRun(f"node{node}: {what} may run unattended: its parent there was killed")
             is_missing = error == errno.ENOENT and what == command[0]
             raise (NotFound if is_missing else NotStarted)(
                 f"node{node}: {what}: {os.strerror(error)}"
