@@ -80,18 +80,13 @@ class Cluster:
 
     @property
     def known(self) -> State | None:
-        """The state, None while it is not known."""
+        """The state, None while this node has to ask for it: for decisions that can wait."""
         return self._replica.known.state if self._replica.known else None
 
     @property
     def state(self) -> State:
-        """The state; an empty state while the real state is not known."""
-        return self.known or MACHINE.begin
-
-    @property
-    def latest(self) -> State:
-        """The last known state. A running node may have to ask for the state again."""
-        return self._notified
+        """The last known state, also while this node asks again; at first an empty state."""
+        return self.known or self._notified
 
     async def run(self) -> None:
         """Ask again from time to time while the state is not known, until cancelled."""
@@ -302,7 +297,7 @@ class Cluster:
         await self.commit(self._make_state_change(node, state, cause), timeout_s=timeout_s)
 
     def _make_state_change(self, node: int, state: NodeState, cause: str) -> SetState:
-        boot = self.known.view.boot_of(node) if self.known else self.boot
+        boot = self.boot if node == self.node else self.state.view.boot_of(node)
         return SetState(node, boot, state, time.time(), cause)
 
     async def come(self) -> None:

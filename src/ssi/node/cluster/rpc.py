@@ -43,8 +43,7 @@ class Rpc:
     @property
     def alive(self) -> set[int]:
         """The nodes that are up as far as is known."""
-        state = self._cluster.known
-        return set(state.view.alive) if state else {self.node}
+        return set(self._cluster.state.view.alive) or {self.node}
 
     @property
     def others(self) -> list[int]:

@@ -29,12 +29,12 @@ class Homes:
 
     @property
     def _objects(self) -> Objects:
-        return self._cluster.known.objects if self._cluster.known else Objects()
+        return self._cluster.state.objects
 
     @property
     def view(self) -> View:
         """The current view."""
-        return self._cluster.known.view if self._cluster.known else View()
+        return self._cluster.state.view
 
     @property
     def others(self) -> list[int]:

@@ -124,8 +124,7 @@ class Porter:
 
     def home(self, node: int) -> Home:
         """Return a node in its current boot."""
-        state = self._cluster.known
-        return Home(node, state.view.boot_of(node) if state else "")
+        return Home(node, self._cluster.state.view.boot_of(node))
 
     def owner(self, node: int) -> int:
         """Return the porters' number for a node in its current boot."""
@@ -138,7 +137,7 @@ class Porter:
             self._send_peers()
 
     def _send_peers(self) -> None:
-        state, node, life = self._cluster.latest, self._cluster.node, self._cluster.boot
+        state, node, life = self._cluster.state, self._cluster.node, self._cluster.boot
         lives = {one: state.view.boot_of(one) for one in state.view.alive} | {node: life}
         peers = [
             Peer(

@@ -108,7 +108,7 @@ class Foreign:
             with contextlib.suppress(NodeLost):
                 return await self._ask_started(node, request)
         reply = NOBODY
-        for one in sorted(self._cluster.known.view.alive) if self._cluster.known else []:
+        for one in sorted(self._rpc.alive):
             reply = await self._ask_node(one, request)
             if reply.error != errno.ESRCH:
                 break
@@ -320,7 +320,7 @@ class Foreign:
         request = self._make(inquiries.SignalGroup, call, sending)
         if self._rpc.is_alive(origin):
             return await self._confirm(request, await self._ask_node(origin, request))
-        nodes = sorted(self._cluster.known.view.alive) if self._cluster.known else []
+        nodes = sorted(self._rpc.alive)
         request = dataclasses.replace(request, visited=nodes)
         replies = [await self._ask_node(node, request) for node in nodes]
         return Verdict(error=errno.ESRCH if all(one.error for one in replies) else 0)
@@ -355,11 +355,9 @@ class Foreign:
         """Do kill(-1): signal every permitted process on all nodes, except the nodes' own."""
         if not 0 <= number <= MAX_SIGNAL:
             return Verdict(error=errno.EINVAL)
-        state = self._cluster.known
-        others = (state.view.alive if state else frozenset()) - {self._cluster.node}
         sending = Sending(1, 0, number, b"", read_caller(call.thread))
         request = inquiries.SignalAll(sending)
-        replies = [await self._ask_node(node, request) for node in sorted(others)]
+        replies = [await self._ask_node(node, request) for node in self._rpc.others]
         replies.append(reply_to(lambda: _send_to(self._list_all(sending.caller.pid), sending, 0)))
         errors = {reply.error for reply in replies}
         # As in the kernel, kill(-1) succeeds even if the caller may signal no process.

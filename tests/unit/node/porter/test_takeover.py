@@ -28,20 +28,24 @@ class Surviving:
         homes = {**Objects().homes, Table.RANGE: {"8": OWN, "16": DEAD}}
         homes[Table.QUEUE] = {"kept": DEAD, "lost": DEAD, "own": OWN}
         view = View(nodes={OWN.node: Node(NodeState.UP, OWN.boot, 0.0)})
-        self.known = dataclasses.replace(State(), view=view, objects=Objects(homes))
+        self.state = dataclasses.replace(State(), view=view, objects=Objects(homes))
         self.changes = Changes()
         self._callback: OnChange = lambda _before, _now: None
 
+    @property
+    def known(self) -> State:
+        return self.state
+
     async def follow_objects(self, callback: OnChange) -> None:
         self._callback = callback
-        callback(State(), self.known)
+        callback(State(), self.state)
 
     def propose(self, operation) -> None:
-        before, self.known = self.known, apply_all(operation, state=self.known)
+        before, self.state = self.state, apply_all(operation, state=self.state)
         asyncio.get_running_loop().call_soon(self._notify, before)
 
     def _notify(self, before: State) -> None:
-        self._callback(before, self.known)
+        self._callback(before, self.state)
         self.changes.notify()
 
 
@@ -61,8 +65,8 @@ def test_all_kinds_are_taken_in_one_go() -> None:
         taking.makers += [make_queues, make_ipc]
         await taking.run()
         async with asyncio.timeout(10):
-            await node.changes.wait_for(lambda: not node.known.objects.list_dead(node.known.view))
-        objects: Objects = node.known.objects
+            await node.changes.wait_for(lambda: not node.state.objects.list_dead(node.state.view))
+        objects: Objects = node.state.objects
         return objects
 
     taken = asyncio.run(run())

@@ -56,7 +56,7 @@ class Loadlevel:
 
     def _render(self, *, as_json: bool) -> str:
         setting = find_setting(self._cluster)
-        members = sorted(self._cluster.known.view.members) if self._cluster.known else []
+        members = sorted(self._cluster.state.view.members)
         off = [node for node in members if not setting.includes(node)]
         if as_json:
             shown = {

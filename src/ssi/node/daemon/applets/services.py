@@ -56,8 +56,8 @@ class ServiceApplet:
             return await self._attend(options, request, output)
         if request.uid == 0:
             await propose_services(self._cluster)
-        state = self._cluster.known
-        if options.name and state:
+        state = self._cluster.state
+        if options.name:
             line = find_line(state.init.entries, options.name)
             nodes = [n for n in state.view.members if line and line.is_for(n, state.view.init_node)]
             # The cluster does not manage a service that no line of inittab.ssi names.

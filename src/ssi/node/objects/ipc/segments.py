@@ -111,7 +111,7 @@ class Segments:
 
     @property
     def _directory(self) -> Path:
-        return SYSROOT / "cluster" / f"sysv.{self._cluster.latest.view.life}"
+        return SYSROOT / "cluster" / f"sysv.{self._cluster.state.view.life}"
 
     def _path(self, one: Segment) -> Path:
         return self._directory / f"{one.id}-{one.inode}"
@@ -358,7 +358,7 @@ class Segments:
             names = await asyncio.to_thread(os.listdir, self._directory)
         except FileNotFoundError:
             return
-        await self._cluster.wait_known()  # or no segment would seem to have a home
+        await self._cluster.wait_known()  # an older state may lack a new segment's home
         here = {self._path(one).name for one in self._kernel.list()}
         for name in [name for name in names if name not in here and self._is_own(name)]:
             await asyncio.to_thread((self._directory / name).unlink, missing_ok=True)

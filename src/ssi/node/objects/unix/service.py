@@ -96,10 +96,10 @@ class UnixSockets:
 
     def _owner(self, node: int) -> int:
         """Return the porters' number for a node; raises NodeLost."""
-        state = self._cluster.known
-        if state is None or node not in state.view.alive:
+        view = self._cluster.state.view
+        if node not in view.alive:
             raise NodeLost(f"node{node} was lost")
-        return Home(node, state.view.boot_of(node)).owner
+        return Home(node, view.boot_of(node)).owner
 
     # -- for clients of this node ----------------------------------------------------------------
 

@@ -62,7 +62,7 @@ def parse_setting(text: str) -> dict[str, str]:
 
 def find_setting(cluster: Cluster) -> Setting:
     """Return the present setting."""
-    return Setting(cluster.known.registers.values if cluster.known else {})
+    return Setting(cluster.state.registers.values)
 
 
 async def change_setting(cluster: Cluster, name: str, value: str, file: Path = FILE) -> None:

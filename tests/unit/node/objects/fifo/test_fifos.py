@@ -105,14 +105,14 @@ class OneCluster:
     node, boot = 1, "a"
 
     def __init__(self) -> None:
-        self.known = dataclasses.replace(State(), view=BOTH)
+        self.state = dataclasses.replace(State(), view=BOTH)
         self.changes = Changes()
         self.proposed: list[str] = []
 
     def propose(self, operation) -> int:
         """Apply the operation at once."""
         self.proposed.append(operation.KIND)
-        self.known = apply_all(operation, state=self.known)
+        self.state = apply_all(operation, state=self.state)
         self.changes.notify()
         return 0
 
@@ -149,7 +149,7 @@ def test_a_pipe_that_others_use_stays(tmp_path: Path, monkeypatch: pytest.Monkey
         await ours.claim(OTHER)
         ours.is_used = lambda name: name == NAME
         ours.release_all_later()
-        await cluster.changes.wait_for(lambda: OTHER not in cluster.known.objects.homes[Table.FIFO])
-        assert NAME in cluster.known.objects.homes[Table.FIFO]
+        await cluster.changes.wait_for(lambda: OTHER not in cluster.state.objects.homes[Table.FIFO])
+        assert NAME in cluster.state.objects.homes[Table.FIFO]
 
     asyncio.run(run())

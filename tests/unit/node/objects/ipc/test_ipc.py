@@ -58,7 +58,7 @@ def both() -> tuple[Objects, View]:
 
 def find(ipc: Objects, identifier: int) -> Home | None:
     """Return where a queue is."""
-    cluster: Any = SimpleNamespace(known=dataclasses.replace(State(), objects=ipc))
+    cluster: Any = SimpleNamespace(state=dataclasses.replace(State(), objects=ipc))
     return IpcHomes(cluster).home_of(Kind.QUEUE, identifier)
 
 
