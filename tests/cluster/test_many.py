@@ -132,3 +132,9 @@ def test_a_bomb_of_commands_elsewhere(trio: Cluster) -> None:
     )
     assert trio.run(1, "onnode", "2", "hostname") == "node2\n"
     settle(trio, before)
+
+
+@pytest.mark.slow
+def test_fifteen_nodes_stop_in_order(ssi: Ssi) -> None:
+    with started(ssi, 15) as cluster:
+        assert ssi.json("stop", str(cluster.number))["killed"] == []

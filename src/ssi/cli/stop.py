@@ -24,13 +24,16 @@ from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.cluster.stopping import stop_cluster
 
 CLUSTER_S = 20
+PER_NODE_S = 4
+"""Nodes leave one after another, and each departure is a recovery of the locks on all others."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", metavar="[CLUSTER] [NODE]", nargs="*")
     parser.add_argument(
         "-t", "--timeout", metavar="S",
-        help=f"seconds (default {CLUSTER_S} for the cluster, 120 for a node)",
+        help=f"seconds (default: {PER_NODE_S} for each node of the cluster and at least "
+        f"{CLUSTER_S}; 120 for a single node)",
     )  # fmt: skip
     add_json(parser)
 
@@ -50,7 +53,8 @@ def run(args: argparse.Namespace) -> int:
         killed = _stop_nodes(place, nodes, args.timeout and float(args.timeout))
     else:
         what = f"Cluster {place.id}"
-        killed = stop_cluster(place, timeout_s=int(args.timeout or CLUSTER_S))
+        timeout_s = args.timeout or max(CLUSTER_S, PER_NODE_S * len(list_nodes(place)))
+        killed = stop_cluster(place, timeout_s=int(timeout_s))
     if killed:
         talk(f"killed, as they did not leave in time: node {fold_nodes(killed)}")
     if args.json:
