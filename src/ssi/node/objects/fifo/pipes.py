@@ -68,7 +68,7 @@ class Pipes:
         try:
             end = await self._open(call.node, request.number, name, request.flags)
         finally:
-            self._opening[name] -= 1
+            self._opening -= collections.Counter([name])  # drops a count of 0
             self._homes.release_later(name)
         return Opened(-errno.ENOENT if end == -errno.ESTALE else end, self._homes.own.boot)
 
