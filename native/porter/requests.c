@@ -5,7 +5,7 @@
  */
 #include "requests.h"
 
-enum { BUCKETS = 1024 };
+enum { BUCKETS = 1024, MOST_ERRNO = 4095 };
 
 struct request *requests;
 
@@ -291,7 +291,9 @@ void take_answer(uint32_t owner, const struct frame *head, const void *data)
 	if (request->state == REQUEST_ASKED && is_for_daemon(request, head->result))
 		return;
 	request->head.value = head->value;
-	if (head->result >= 0)
+	if (head->result < -MOST_ERRNO || head->result > INT64_MAX - (int64_t)request->before)
+		finish(request, -EIO, NULL, 0);
+	else if (head->result >= 0)
 		finish(request, head->result + (int64_t)request->before, data, length);
 	else
 		finish(request, request->before ? (int64_t)request->before : head->result, NULL, 0);

@@ -357,3 +357,20 @@ def test_an_oversized_answer_in_a_snapshot_is_dropped(*_: Porter) -> None:
             answered = Frame.unpack(porters.receive_frame(line))
             assert answered.result >= 0
             assert len(answered.data) < 30_000
+
+
+def test_an_impossible_result_becomes_eio(program: Path) -> None:
+    def run() -> None:
+        with socket.create_server(("127.0.0.2", porters.PORT)) as listener:
+            porter = Porter(1)
+            number = porter.begin(Kind.PROCESS, Operation.CLOSE, owner=2)
+            line, _ = listener.accept()
+        while (call := porters.receive_frame(line))[4] != Type.CALL:
+            pass
+        sent = Frame.unpack(call)
+        line.sendall(
+            Frame(Type.ANSWER, sent.kind, sent.operation, id=sent.id, result=-(1 << 63)).pack()
+        )
+        assert porter.expect(Type.ANSWER, number).result == -errno.EIO
+
+    sandbox.run_confined(program, run)
