@@ -338,9 +338,12 @@ class Fuzzer:
     def take_output(self, ready: socket.socket) -> None:
         """Accept a connection, or read from one."""
         if ready is self.kernel:
-            if not ready.recv(porters.MAX_PACKET):  # a mutated frame has replaced the channel
-                self.kernel = self.porter.open_channel()
-                self.kernel.setblocking(False)
+            with contextlib.suppress(ConnectionResetError):
+                if ready.recv(porters.MAX_PACKET):
+                    return
+            # A mutated frame has replaced the channel.
+            self.kernel = self.porter.open_channel()
+            self.kernel.setblocking(False)
         elif ready is self.listener:
             self.outgoing = ready.accept()[0]
         elif ready is self.server:
