@@ -32,7 +32,7 @@ static void set_ghost(struct call *call)
 {
 	const uint64_t last = ghost_of(call->head.end), first = last - FRAME_GHOST;
 	const pid_t pid = (pid_t)call->head.value;
-	struct end *before = call->end;
+	struct end *before = find_end(KIND_FILE, 0, last);
 
 	/* close_end() would answer this call along with the end's other pending calls. */
 	call->end = NULL;

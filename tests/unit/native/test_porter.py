@@ -374,3 +374,11 @@ def test_an_impossible_result_becomes_eio(program: Path) -> None:
         assert porter.expect(Type.ANSWER, number).result == -errno.EIO
 
     sandbox.run_confined(program, run)
+
+
+@confined
+def test_a_new_ghost_may_be_named_by_one_of_its_descriptors(home: Porter, far: Porter) -> None:
+    end = add_ghost(home, os.pipe()[1])
+    assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"x").result == 1
+    others = struct.pack("I", 99)
+    assert home.call(Kind.FILE, Operation.OPEN, end=end, data=others).result == 0
