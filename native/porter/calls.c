@@ -102,6 +102,9 @@ struct end *add_end(struct end like)
 
 void close_end(struct end *end)
 {
+	if (end->is_closed)
+		return;
+	end->is_closed = true;
 	take_out(ends, end);
 	for (struct call *call = calls; call; call = call->next) {
 		if (call->state != CALL_WAITS || call->end != end)

@@ -156,6 +156,7 @@ struct end {
 	void *more;		/* data specific to the kind */
 	size_t told;		/* ssid receives so many bytes of `more` */
 	bool pending;		/* the kind's `run` is due */
+	bool is_closed;		/* closing one end may close another, which a loop then meets */
 };
 
 enum call_state {
