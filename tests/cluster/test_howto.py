@@ -84,7 +84,7 @@ class Reader:
             words = ["env", "PS1=host$ ", "HISTFILE=", "bash", "--norc", "--noprofile", "-i"]
             self.screens[HOST] = Terminal(self.ssi.person, *words)
             self.screens[HOST].expect(ASKS)
-            self.screens[HOST].resize(ROWS, COLUMNS)
+            self._widen(self.screens[HOST])
             self._line(self.screens[HOST], f"cd {self.ssi.person.top}")
             return self.screens[HOST]
         words = ["ssi", "console", "-c", str(self.cluster.number), str(node)]
@@ -101,8 +101,13 @@ class Reader:
             self.has_new_root = False
         else:
             terminal.log_in()
-        terminal.resize(ROWS, COLUMNS)
+        self._widen(terminal)
         return terminal
+
+    def _widen(self, screen: Terminal) -> None:
+        """Widen a window, and wait for its shell: a late SIGWINCH would redraw a command."""
+        screen.resize(ROWS, COLUMNS)
+        wait_until(lambda: f"{ROWS} {COLUMNS}" in self._line(screen, "stty size"), "the new size")
 
     def _line(self, screen: Terminal, line: str) -> str:
         """Type a line; return the output up to the shell's next prompt."""
