@@ -54,6 +54,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         if (failed := person.home / "state/ssi/failed-boot").exists():
             shutil.copytree(failed, kept / "failed-boot", dirs_exist_ok=True)
         keep_blocked(item, kept)
+        kept.mkdir(parents=True, exist_ok=True)
+        (kept / "failure").write_text(report.longreprtext)
         report.sections.append(("logs", "\n".join([f"kept in {kept}", *list_losses(kept)])))
     return report
 
