@@ -292,7 +292,12 @@ def test_a_node_short_of_memory_gives_some_away(calm_trio: Cluster) -> None:
     calm_trio.run(1, "sh", "-c", "cat >/var/tmp/fill.py", given=FILL.encode())
     # The process is levelled but starts here: bash-ll would place it on another node at once.
     fill = "SSI_LOADLEVEL=1 SSI_PROC=local python3 /var/tmp/fill.py"
-    pids = start(calm_trio, 1, fill, below="bash")
+    # The leveller would move the filling process too, which would then fill another node.
+    calm_trio.run(1, "loadlevel", "-n", "1", "off")
+    try:
+        pids = start(calm_trio, 1, fill, below="bash")
+    finally:
+        calm_trio.run(1, "loadlevel", "-n", "1", "on")
     try:
         wait_until(lambda: set(find_nodes(calm_trio, pids)) != {1}, "some have gone")
         moved = next(pid for pid in pids if find_nodes(calm_trio, [pid]) != [1])
