@@ -512,15 +512,40 @@ bool is_for_daemon(struct request *request, int64_t result)
 
 /* -- the channel ----------------------------------------------------------------------------------- */
 
+/* Whether a request of `length` bytes has all the bytes that its fields announce. */
+static bool is_whole(const struct fuse_in_header *in, size_t length)
+{
+	const struct fuse_write_in *write = (const void *)(in + 1);
+	const struct fuse_ioctl_in *control = (const void *)(in + 1);
+	const size_t payload = length - sizeof(*in);
+
+	if (in->len != length)
+		return false;
+	switch (in->opcode) {
+	case FUSE_WRITE:
+		return payload >= sizeof(*write) + write->size;
+	case FUSE_IOCTL:
+		return payload >= sizeof(*control) + control->in_size;
+	case FUSE_POLL:
+		return payload >= sizeof(struct fuse_poll_in);
+	default:
+		return true;
+	}
+}
+
 static void on_channel(void *what, short events)
 {
 	(void)what;
 	(void)events;
 	for (int i = 0; i < MOST_TAKEN; i++) {
+		const struct fuse_in_header *in = (const void *)spare->packet;
 		const ssize_t got = read_channel(spare->packet);
 
-		if (got >= (ssize_t)sizeof(struct fuse_in_header)) {
-			take_request((const void *)spare->packet);
+		if (got >= (ssize_t)sizeof(*in)) {
+			if (is_whole(in, (size_t)got))
+				take_request(in);
+			else
+				say(in->unique, -EINVAL, NULL, 0, NULL, 0);
 		} else if (got < 0 && errno != ENOENT && errno != EINTR) {
 			/* ENOENT: the caller was killed before this read. */
 			if (errno != EAGAIN) {

@@ -327,6 +327,19 @@ def test_progress_beyond_the_end_of_a_write_is_ignored(_home: Porter, far: Porte
 
 
 @confined
+def test_a_request_shorter_than_its_fields_say_is_refused(_home: Porter, far: Porter) -> None:
+    kernel = far.open_channel()
+    for request in (
+        pack_fuse(porters.FUSE_WRITE, 2, pack_io(0, 1 << 20)[:20]),
+        pack_fuse(porters.FUSE_WRITE, 2, pack_io(GHOST, 1 << 20, b"data")),
+        pack_fuse(porters.FUSE_READ, 2, bytes(1 << 20))[:80],
+    ):
+        kernel.send(request)
+        far.ping()
+        assert kernel.recv(999) == struct.pack("IiQ", 16, -errno.EINVAL, 2)
+
+
+@confined
 def test_a_snapshot_with_too_many_messages_is_refused(home: Porter, _far: Porter) -> None:
     about = struct.pack("8I", 0o600, 0, 0, 1, 64, 2, 0, 0)
     data = pack_snapshot(9) + about + struct.pack("II", 1, 0) * 2
