@@ -51,14 +51,17 @@ def pipeline(worker: Worker) -> None:
     (a, b), n = worker.choose_nodes(2), worker.random.randrange(2, 20000)
     file = SHARED / f"out.{worker.name}"
     digest = hashlib.sha1("".join(f"{i}\n" for i in range(n, 0, -1)).encode()).hexdigest()
+    # A node that dies takes along its unsynced writes, and the offset that it has used last.
+    unsynced = f"{{ onnode {a} echo a; echo b; onnode {b} echo {n}; }} >{file}; cat {file}"
     script, output = worker.random.choice([
         (f"seq {n} | onnode {a} tac | onnode {b} cat | sha1sum", f"{digest}  -\n"),
         (f"onnode {a} onnode {b} sh -c 'uname -n; exit 42' || [ $? = 42 ]", f"node{b}\n"),
-        (f"{{ onnode {a} echo a; echo b; onnode {b} echo {n}; }} >{file}; cat {file}",
-         f"a\nb\n{n}\n"),
+        (f": >{file}; {{ onnode {a} sh -ec 'echo a; sync {file}'; echo b; "
+         f"onnode {b} sh -ec 'echo {n}; sync {file}'; }} >>{file}; cat {file}", f"a\nb\n{n}\n"),
+        (unsynced, f"a\nb\n{n}\n"),
         (f"{{ onnode {a} yes {n} || [ $? = 141 ]; }} | onnode {b} head -1", f"{n}\n"),
     ])  # fmt: skip
-    expect(worker.run(script), output, Wrong)
+    expect(worker.run(script), output, Failed if script == unsynced else Wrong)
 
 
 def control_job(worker: Worker) -> None:
