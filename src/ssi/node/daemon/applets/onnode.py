@@ -220,7 +220,8 @@ AS_HERE = (
     "as if it ran here: with this terminal and these descriptors, directory, environment, limits "
     "and rights, the same PID, in this process group and session. The exit status is CMD's; 127 if "
     "there is no CMD on the node, 126 if it cannot be run there or the node is not up. If the node "
-    "is lost, CMD has died of SIGKILL."
+    "is lost, CMD has died of SIGKILL. If the start got no answer, the status is 126 and the "
+    "message says that CMD may run unattended."
 )
 
 
