@@ -193,6 +193,19 @@ EVERY_S = 40.0
 COUNT_FDS = FIND_DAEMON + "ls /proc/$daemon/fd | wc -l"
 
 
+def test_the_first_processes_arrive_on_a_node_at_once(trio: Cluster) -> None:
+    trio.crash(3)
+    trio.add(3)
+    script = """
+        for i in 1 2 3 4; do sleep 600 </dev/null >/dev/null 2>&1 & pids="$pids $!"; done
+        for pid in $pids; do migrate 3 $pid && where_pid $pid & done | cat
+        kill $pids
+    """
+    assert trio.run(1, "sh", "-c", script).split() == ["3"] * 4
+    words = ("exec", "-c", str(trio.number), "--ramdisk", "3", "--")
+    assert trio.ssi(*words, "cat", "/proc/mounts").count("/run/ssi/arrivals") == 1
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(3000)
 def test_many_moves_of_several_at_once(trio: Cluster) -> None:

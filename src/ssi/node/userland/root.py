@@ -44,6 +44,24 @@ def is_mounted(path: Path = SYSROOT) -> bool:
     return any(line.split()[1] == os.fspath(path) for line in lines)
 
 
+def _call_mount(source: str, path: Path, kind: str, flags: int, options: str) -> int:
+    """Call mount(2); return its errno, or 0."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    failed = libc.mount(source.encode(), os.fsencode(path), kind.encode(), flags, options.encode())
+    return ctypes.get_errno() if failed else 0
+
+
+def mount_once(kind: str, directory: Path, options: str = "") -> None:
+    """Mount a file system that has no disk, unless it is mounted; raises OSError.
+
+    No other task runs between the check and the mount: a second mount would hide the first.
+    """
+    if not is_mounted(directory):
+        directory.mkdir(mode=0o700, exist_ok=True)
+        if number := _call_mount(directory.name, directory, kind, 0, options):
+            raise OSError(number, os.strerror(number), os.fspath(directory))
+
+
 async def run(*argv: str) -> None:
     """Run `argv` of the ramdisk; on failure, raise SsiError with the command's output."""
     process = await asyncio.create_subprocess_exec(
@@ -82,13 +100,12 @@ class NoJournal(SsiError):
 
 def _mount(device: str) -> None:
     # mount(2) itself, as no command tells EUSERS from other failures.
-    libc = ctypes.CDLL(None, use_errno=True)
     number = errno.EINTR
     # A signal to ssid interrupts the wait for other nodes' locks.
     while number == errno.EINTR:
-        if libc.mount(device.encode(), os.fsencode(SYSROOT), b"gfs2", MS_NOATIME, b"acl") == 0:
-            return
-        number = ctypes.get_errno()
+        number = _call_mount(device, SYSROOT, "gfs2", MS_NOATIME, "acl")
+    if not number:
+        return
     kind = NoJournal if number == errno.EUSERS else SsiError
     raise kind(
         f"mounting the root {device}: {os.strerror(number)}",

@@ -5,14 +5,13 @@ from __future__ import annotations
 
 import contextlib
 import mmap
-import os
 import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 from ssi.node.base.smallfiles import read_text
 from ssi.node.migration.criu.criu import CannotMove
-from ssi.node.userland.root import is_mounted, run
+from ssi.node.userland.root import mount_once
 
 DIRECTORY = Path("/run/ssi/arrivals")
 
@@ -26,21 +25,17 @@ SPARE = 16 * 1024 * 1024
 @contextlib.asynccontextmanager
 async def directory(name: str) -> AsyncIterator[Path]:
     """Yield a directory for the images of one process, as `make` does; remove it at exit."""
-    made = await make(name)
+    made = make(name)
     try:
         yield made
     finally:
         shutil.rmtree(made, ignore_errors=True)
 
 
-async def make(name: str) -> Path:
-    """Return a directory for the images of one process; raises OSError, SsiError."""
-    DIRECTORY.mkdir(exist_ok=True)
-    if not is_mounted(DIRECTORY):
-        # A separate tmpfs: the mount above holds at most half of the memory.
-        await run(
-            "mount", "-t", "tmpfs", "-o", "mode=700,size=100%", "arrivals", os.fspath(DIRECTORY)
-        )
+def make(name: str) -> Path:
+    """Return a directory for the images of one process; raises OSError."""
+    # A separate tmpfs: the mount above holds at most half of the memory.
+    mount_once("tmpfs", DIRECTORY, "mode=700,size=100%")
     directory = DIRECTORY / name
     directory.mkdir(mode=0o700)
     return directory

@@ -94,6 +94,8 @@ class Arrivals:
         self._all: dict[str, Arrival] = {}
         self._lost: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
         """Failed moves for which this node gave up a ghost or stand-in."""
+        self._inherited = list(capacity.DIRECTORY.glob("*"))
+        """The previous ssid's directories; a checkpoint may add its own before `take_over`."""
         self._tasks = Tasks()
         self._ready = asyncio.Event()
         """Set when the arrivals of the previous ssid are known."""
@@ -113,9 +115,8 @@ class Arrivals:
 
         The bodies have been found.
         """
-        capacity.DIRECTORY.mkdir(mode=0o700, exist_ok=True)
         lost = []
-        for directory in capacity.DIRECTORY.iterdir():
+        for directory in self._inherited:
             arrival = Arrival.find(directory)
             if arrival is None:
                 lost.append(directory)
@@ -159,7 +160,7 @@ class Arrivals:
         await criu.learn_kernel()
         lazy = request.mode == TransferMode.LATER
         capacity.check(request.pages, self._pagers.count_missing(), lazy=lazy)
-        directory = await capacity.make(move)
+        directory = capacity.make(move)
         try:
             spec = await self._receive(request, call, directory)
             self._rpc.check_stays()

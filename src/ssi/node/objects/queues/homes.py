@@ -12,7 +12,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.objects import Home, Table
 from ssi.node.porter import homes
-from ssi.node.userland.root import is_mounted, run
+from ssi.node.userland.root import mount_once
 
 DIRECTORY = Path("/run/ssi/mqueue")
 """This kernel's own queues."""
@@ -35,11 +35,9 @@ class Homes(homes.Homes):
         self._making: collections.Counter[str] = collections.Counter()
         """By name: the number of local processes that may create the queue and are not done."""
 
-    async def mount(self) -> None:
+    def mount(self) -> None:
         """Mount this kernel's queues for ssid to inspect."""
-        if not is_mounted(self._directory):
-            self._directory.mkdir(mode=0o700, exist_ok=True)
-            await run("mount", "-t", "mqueue", "mqueue", os.fspath(self._directory))
+        mount_once("mqueue", self._directory)
 
     @property
     def there(self) -> dict[str, Home]:

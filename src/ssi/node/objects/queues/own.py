@@ -123,7 +123,7 @@ class Own:
 
     async def take(self, dead: list[Home]) -> Mapping[Table, Set[str]]:
         """Recreate the queues of dead nodes; return the names that are now here."""
-        await self._homes.mount()
+        self._homes.mount()
         moving = {name for name, home in self._homes.all.items() if home in dead}
         made: set[str] = set()
         # Newest first: a killed porter may have left an older snapshot with the same name.

@@ -43,7 +43,7 @@ class Queues:
 
     async def run(self) -> None:
         """Take part, once the root is mounted, until cancelled."""
-        await self._homes.mount()
+        self._homes.mount()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._show())
             await self._porter.follow_objects(self._on_change)
