@@ -72,10 +72,11 @@ print(sum(1 for _ in iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), Non
 SIGNALS_DURING_MOVES = """
 import os, signal, subprocess, sys, time
 pid, sent = int(sys.argv[1]), 0
-for node in "321":
+receiver = -os.getpgid(pid) if sys.argv[2] == "group" else pid
+for node in sys.argv[3]:
     with subprocess.Popen(["migrate", node, str(pid)]) as move:
         while move.poll() is None:
-            os.kill(-pid if sys.argv[2] == "group" else pid, signal.SIGRTMIN)
+            os.kill(receiver, signal.SIGRTMIN)
             sent += 1
             time.sleep(0.1)
     assert move.returncode == 0
@@ -89,7 +90,25 @@ def test_a_moving_body_gets_each_signal(trio, sender, receiver):
     with trio.start(1, "setsid", "-w", "onnode", "2", "python3", "-c", COUNTS_SIGNALS) as counter:
         pid = counter.stdout.readline().decode().strip()
         try:
-            sent = trio.python(sender, SIGNALS_DURING_MOVES, pid, receiver)
+            sent = trio.python(sender, SIGNALS_DURING_MOVES, pid, receiver, "321")
+        except BaseException:
+            trio.try_run(1, "kill", "-9", pid)
+            raise
+        assert counter.stdout.read().decode() == sent
+
+
+def test_a_member_that_moves_to_another_members_node_gets_each_signal_once(trio):
+    """The group's home asks node 2 before node 3."""
+    script = """
+        trap '' RTMIN
+        onnode 2 sleep 600 </dev/null >/dev/null 2>&1 &
+        onnode 3 python3 -c "$0"
+        kill $!
+    """
+    with trio.start(1, "setsid", "-w", "bash", "-c", script, COUNTS_SIGNALS) as counter:
+        pid = counter.stdout.readline().decode().strip()
+        try:
+            sent = trio.python(1, SIGNALS_DURING_MOVES, pid, "group", "23232")
         except BaseException:
             trio.try_run(1, "kill", "-9", pid)
             raise

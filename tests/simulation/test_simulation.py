@@ -118,10 +118,10 @@ class Story:
             node, inquiries.Signal, signal.SIGKILL, lambda _: setattr(self, "must_end", True)
         )
 
-    def signal_group(self, *_):
-        members = self.world.list_running(MEMBER)
-        if members and self.world.exits:
-            self._send(self.home, inquiries.SignalGroup, signal.SIGRTMIN, self.for_member.add)
+    def signal_group(self, node=None, _=0):
+        has_left_member = self.world.list_running(MEMBER) and self.world.exits
+        accepted = self.for_member if has_left_member else self.accepted
+        self._send(node or self.home, inquiries.SignalGroup, signal.SIGRTMIN, accepted.add)
 
     def _send(self, node, kind, number, on_accepted):
         """Send a signal that the model knows by its sender's PID."""
@@ -131,8 +131,8 @@ class Story:
 
         async def send(ssid):
             is_group = kind is inquiries.SignalGroup
-            asked = ssid.rpc.ask(HOME, request) if is_group else ssid.foreign.ask_where(request)
-            if not (await asked).error or is_group:
+            ask = ssid.foreign.signal_group if is_group else ssid.foreign.ask_where
+            if not (await ask(request)).error or (is_group and self.world.exits):
                 on_accepted(mark)
             elif not self.world.crashes:
                 assert self.world.exits or not self.world.list_running(), "the process is not found"

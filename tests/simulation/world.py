@@ -367,6 +367,7 @@ def install(monkeypatch):
         "deliver": _effect(lambda pid, number, _, __, mark: _kill(pid, number, mark)),
         "send": _effect(lambda it, **_: _kill(it.pid, it.number, it.caller.pid)),
         "list_group": lambda _: list(_current.get().node.processes),
+        "group_of": lambda _: PID,
         "write_line": _effect(write_line), "forget_file": _effect(forget_file),
         "any_pid": lambda *_: contextlib.nullcontext(), "reserve": lambda _: None,
         "flocks": types.SimpleNamespace(take_over=lambda: None), "parent_of": lambda _: PID - 1,

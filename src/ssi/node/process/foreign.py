@@ -22,7 +22,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
 from ssi.node.process.inquiries import NOBODY, About, Inquiry, Reply, Signal, reply_to
-from ssi.node.process.jobcontrol import list_group, list_people, session_of
+from ssi.node.process.jobcontrol import group_of, list_group, list_people, session_of
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 from ssi.node.process.location import Locator
 from ssi.node.process.signals import INFO_SIZE, MAX_SIGNAL, Sending, send
@@ -281,13 +281,15 @@ class Foreign:
         return Verdict(error=reply.error)
 
     async def _answer_sent(self, request: inquiries.WasSent, _: Call) -> bool:
-        return request.once in self._sent
+        return any(once.partition("/")[0] == request.once for once in self._sent)
 
     def _make(self, kind: type[S], call: HeldCall, sending: Sending) -> S:
         once = f"{self._cluster.boot} {call.id}"
         return kind(sending.pid, sending, os.getsid(call.thread), once)
 
     async def _answer_signal(self, request: Signal) -> Reply:
+        if request.group and group_of(request.pid) != request.group:
+            return NOBODY
         return self._once(request, lambda: send(request.sending, session=request.session))
 
     async def _answer_signal_thread(self, request: inquiries.SignalThread) -> Reply:
@@ -297,12 +299,12 @@ class Foreign:
 
         return self._once(request, to_thread)
 
-    def _once(self, request: Signal, action: Callable[[], None]) -> Reply:
+    def _once(self, request: Signal, action: Callable[[], None], sent: Reply = TAKEN) -> Reply:
         """Run `action` once, even if the caller's ssid is restarted and repeats the request."""
         if request.once not in self._sent:
             if (reply := reply_to(action)).error:
                 return reply  # the process may be here at the next request
-            self._sent[request.once] = reply
+            self._sent[request.once] = sent
             while len(self._sent) > REMEMBERED:
                 self._sent.pop(next(iter(self._sent)))
         return self._sent[request.once]
@@ -318,38 +320,43 @@ class Foreign:
             return Verdict(error=errno.ESRCH)
         sending = Sending(group, 0, number, b"", read_caller(call.thread))
         request = self._make(inquiries.SignalGroup, call, sending)
-        if self._rpc.is_alive(origin):
-            return await self._confirm(request, await self._ask_node(origin, request))
-        nodes = sorted(self._rpc.alive)
-        request = dataclasses.replace(request, visited=nodes)
-        replies = [await self._ask_node(node, request) for node in nodes]
-        return Verdict(error=errno.ESRCH if all(one.error for one in replies) else 0)
+        return await self._confirm(request, await self.signal_group(request))
+
+    async def signal_group(self, request: inquiries.SignalGroup) -> Reply:
+        """Signal the members that rest, node by node; then follow each of the others."""
+        origin = origin_of(request.pid)
+        nodes = {origin} if self._rpc.is_alive(origin) else set(self._rpc.alive)
+        reply = await self._visit(nodes, request, NOBODY)
+        for pid in sorted(set(reply.skipped) - set(reply.reached)):
+            sending, once = dataclasses.replace(request.sending, pid=pid), f"{request.once}/{pid}"
+            member = Signal(pid, sending, request.session, once, group=request.pid)
+            reply = reply.merge(await self.ask_where(member))
+        return reply
+
+    async def _visit(self, nodes: set[int], request: inquiries.SignalGroup, reply: Reply) -> Reply:
+        """Pass a group's signal to each node in turn; return `reply` merged with the answers."""
+        visited = sorted({*nodes, *request.visited})
+        for node in sorted(nodes):
+            passed_on = dataclasses.replace(request, visited=visited, reached=reply.reached)
+            reply = reply.merge(await self._ask_node(node, passed_on))
+        return reply
 
     async def _answer_signal_group(self, request: inquiries.SignalGroup, _: Call) -> Reply:
-        sending, session = request.sending, request.session
+        sending, session, locator = request.sending, request.session, self._locator
         members = list_group(sending.pid)
-        moving = [pid for pid in members if self._locator.is_leaving(pid)]
-        away = [pid for pid in members if self._locator.is_ghost(pid) and pid not in moving]
-        real = [pid for pid in members if not (self._locator.only_holds_pid(pid) or pid in moving)]
+        skipped = [pid for pid in members if locator.is_ghost(pid) or locator.is_moving(pid)]
+        others = {*skipped, *request.reached}
+        real = [pid for pid in members if not (pid in others or locator.only_holds_pid(pid))]
         if sending.number == signal.SIGCONT:
-            self._locator.ghosts.resume(pid for pid in members if session_of(pid) == session)
-        answers = [self._once(request, lambda: _send_to(real, sending, session))]
-        visited = {self._locator.node, *request.visited}
-        # A member may move while the nodes are asked: its ghost then names one more node.
-        while nodes := self._locator.nodes_of_group(sending.pid, members) - visited:
-            visited |= nodes
-            passed_on = dataclasses.replace(request, visited=sorted(visited))
-            answers += [await self._ask_node(node, passed_on) for node in nodes]
-        late = [pid for pid in moving if await self._locator.wait_stayed(pid)]
-        late += [pid for pid in away if not self._locator.only_holds_pid(pid)]  # has come home
-        answers.append(reply_to(lambda: _send_to(late, sending, session)))
-        has_ghost = any(map(self._locator.is_ghost, members))
-        if has_ghost and all(answer.error == errno.ESRCH for answer in answers):
-            return TAKEN  # a zombie
-        return next(
-            (answer for answer in answers if not answer.error),
-            max(answers, key=lambda answer: answer.error == errno.EPERM),
-        )
+            locator.ghosts.resume(pid for pid in members if session_of(pid) == session)
+        # A low PID means another process on each node.
+        sent = Reply(reached=[pid for pid in real if origin_of(pid)])
+        reply = self._once(request, lambda: _send_to(real, sending, session), sent)
+        reply = reply.merge(Reply(errno.ESRCH, reached=request.reached, skipped=skipped))
+        nodes = locator.nodes_of_group(sending.pid, members) - {locator.node, *request.visited}
+        reply = await self._visit(nodes, request, reply)
+        is_zombie = reply.error == errno.ESRCH and any(map(locator.is_ghost, members))
+        return reply.merge(TAKEN) if is_zombie else reply
 
     async def _kill_all(self, call: HeldCall, number: int) -> Verdict:
         """Do kill(-1): signal every permitted process on all nodes, except the nodes' own."""

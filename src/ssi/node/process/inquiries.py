@@ -13,6 +13,9 @@ from ssi.node.base.caller import Caller, Pid, PidOrZero
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.process.signals import Sending
 
+MAX_NAMED = 5000
+"""Two lists of so many PIDs fit one message."""
+
 
 class Reply(Record):
     """An errno, or the results that the request names."""
@@ -25,6 +28,19 @@ class Reply(Record):
     obstacles: Sequence[str] = ()
     node: Natural = 0
     """The node that has answered."""
+    reached: Sequence[Pid] = ()
+    """The members of a group that have got its signal."""
+    skipped: Sequence[Pid] = ()
+    """The members of a group that some node has seen as a ghost, or during a move."""
+
+    def merge(self, other: Reply) -> Reply:
+        """Return the reply for two parts of a group: as in the kernel, one success is enough."""
+        errors = self.error, other.error
+        return Reply(
+            min(errors, key=lambda error: (bool(error), error == errno.ESRCH)),
+            reached=sorted({*self.reached, *other.reached})[:MAX_NAMED],
+            skipped=sorted({*self.skipped, *other.skipped})[:MAX_NAMED],
+        )
 
 
 NOBODY = Reply(errno.ESRCH)
@@ -52,6 +68,8 @@ class Signal(Inquiry, kind="signal"):
     """Names the signal, which a repeated request does not send again."""
     start_time: Natural = 0
     """If set, only a process that began then by its home's clock is meant."""
+    group: PidOrZero = 0
+    """If set, only a member of this group is meant."""
 
 
 class SignalThread(Signal, kind="signal-thread"):
@@ -62,6 +80,8 @@ class SignalGroup(Signal, kind="signal-group"):
     """`pid` is a group. The receiver asks the other nodes with members, unless `visited`."""
 
     visited: Sequence[NodeNumber] = ()
+    reached: Sequence[Pid] = ()
+    """The members that have got the signal on other nodes, and may have moved since."""
 
 
 class SignalAll(Request[Reply], kind="signal-all"):

@@ -59,6 +59,10 @@ class Locator:
         """Return whether `pid` is a body that is frozen for a move: a signal would be lost."""
         return any(body.leaves and body.pid == pid for body in self.bodies)
 
+    def is_moving(self, pid: int) -> bool:
+        """Return whether the local process `pid` is a copy that may never run again."""
+        return pid in self.arriving or self.is_arriving(pid) or self.is_leaving(pid)
+
     async def wait_stayed(self, pid: int) -> bool:
         """Wait until a frozen body's move is over; return whether the process is still here."""
         frozen = [body for body in self.bodies if body.leaves and body.pid == pid]
