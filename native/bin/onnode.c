@@ -227,8 +227,7 @@ static void report_signal(const struct signalfd_siginfo *info)
 	/* A process may become a ghost again, and must not repeat an ID. */
 	if (!id++ && !clock_gettime(CLOCK_BOOTTIME, &now))
 		id += (uint64_t)now.tv_sec * 1000000000 + (uint64_t)now.tv_nsec;
-	if (untaken_count < MAX_UNTAKEN)
-		untaken[untaken_count++] = (struct untaken){ id, *info };
+	untaken[untaken_count++] = (struct untaken){ id, *info };
 	report(GHOST_SIGNAL, id, 0, info, sizeof(*info));
 }
 
@@ -256,11 +255,12 @@ static void raise_untaken(void)
 	}
 }
 
+/* Signals for which the ghost has no room stay pending in the kernel. */
 static void take_signals(void)
 {
 	struct signalfd_siginfo info;
 
-	while (read(signals, &info, sizeof(info)) == sizeof(info)) {
+	while (untaken_count < MAX_UNTAKEN && read(signals, &info, sizeof(info)) == sizeof(info)) {
 		if (info.ssi_code == SI_QUEUE && !info.ssi_uid && info.ssi_int == GHOST_OWN_SIGNAL)
 			continue;
 		if (info.ssi_signo == DEATH_NOTICE && getppid() != parent) {
@@ -534,7 +534,7 @@ static bool step(char **argv, int argc)
 {
 	struct pollfd pollers[] = {
 		{ .fd = daemon_fd, .events = POLLIN },
-		{ .fd = signals, .events = POLLIN },
+		{ .fd = untaken_count < MAX_UNTAKEN ? signals : -1, .events = POLLIN },
 	};
 
 	if (poll(pollers, 2, -1) < 0)

@@ -9,7 +9,7 @@ import pytest
 
 from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
-from support.clusters import run_in_ramdisk
+from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, wait_until
 from support.marks import slowly
 
 pytestmark = pytest.mark.reuses
@@ -95,6 +95,22 @@ def test_a_moving_body_gets_each_signal(trio, sender, receiver):
             trio.try_run(1, "kill", "-9", pid)
             raise
         assert counter.stdout.read().decode() == sent
+
+
+def test_a_ghost_keeps_all_signals_that_ssid_has_not_passed_on(trio):
+    def read():
+        return trio.run(1, "cat", "/var/tmp/count").split()
+
+    start = 'exec >/var/tmp/count 2>&1; setsid -f onnode 3 python3 -c "$0" </dev/null'
+    trio.run(2, "sh", "-c", start, COUNTS_SIGNALS)
+    wait_until(read, "the counter runs")
+    (pid,) = read()
+    burst = f"for i in $(seq 200); do kill -34 {pid}; done"
+    run_in_ramdisk(trio, 2, f"{FIND_DAEMON}kill -STOP $daemon; {burst}; kill -9 $daemon")
+    wait_until(lambda: answers(trio, 2), "ssid is back")
+    trio.run(2, "kill", "-63", pid)
+    wait_until(lambda: read() != [pid], "the counter has ended")
+    assert trio.run(1, "sh", "-c", "cat /var/tmp/count; rm /var/tmp/count") == f"{pid}\n200\n"
 
 
 def test_a_member_that_moves_to_another_members_node_gets_each_signal_once(trio):
