@@ -42,7 +42,6 @@ from ssi.node.process.messages import ChildLeft
 
 logger = logging.getLogger(__name__)
 
-INSPECTIONS = 3
 EXECUTES_S = 0.5
 """A child that has not begun its own program by then goes on with its parent's."""
 REMEMBERED_S = 300.0
@@ -230,11 +229,12 @@ class Departures:
 
     async def _inspect(self, departure: Departure) -> None:
         """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
-        inspections = 1
-        while found := await self._obstacles.find(departure.pid):
-            if inspections == INSPECTIONS or not await _have_executed(departure.pid):
+        if before := await self._obstacles.find(departure.pid):
+            await _wait_executed(departure.pid)
+            found = await self._obstacles.find(departure.pid)
+            # A running process may have a new child at each look: the frozen process decides.
+            if set(found) & set(before):
                 raise CannotMove("; ".join(found), number=errno.EBUSY)
-            inspections += 1
         self._handover.check_parent(departure)
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
@@ -301,8 +301,11 @@ class Departures:
         pid = departure.pid
         if departure.body and not departure.dump.is_decided:
             self._bodies.apply(departure.body, on_freeze, leaves=True)
-        if found := await self._obstacles.find(pid, tracer=departure.dump.criu.pid):
-            raise Changed("; ".join(found), number=errno.EBUSY)
+        inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
+        if await inspect():
+            await _wait_executed(pid)
+            if found := await inspect():
+                raise Changed("; ".join(found), number=errno.EBUSY)
         departure.shared = await asyncio.to_thread(find_shared, pid)
         # Nothing would release the packets of a move that has ended during the inspection.
         if departure.dump.is_decided:
@@ -378,7 +381,7 @@ async def _remove(directory: Path) -> None:
     await wait_until(is_removed, timeout_s=STILL_S)
 
 
-async def _have_executed(parent: int) -> bool:
+async def _wait_executed(parent: int) -> None:
     """Wait until children have begun their programs: before that they share all descriptors."""
     forks = [pid for pid in list_children(parent) if is_fork(pid)]
-    return await wait_until(lambda: not any(map(is_fork, forks)), timeout_s=EXECUTES_S)
+    await wait_until(lambda: not any(map(is_fork, forks)), timeout_s=EXECUTES_S)
