@@ -6,11 +6,13 @@ The numbers are of CRIU's images/*.proto.
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import errno
 import itertools
 import os
 import re
+import resource
 import signal
 import struct
 import time
@@ -26,6 +28,9 @@ _TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
 _SECCOMP = 11, 12
 """Fields of both the task and the thread."""
 _TASK_PENDING, _THREAD_PENDING = 10, 9
+_LIMITS, _SOFT, _HARD = 8, 1, 2
+_UNLIMITED = 2**64 - 1
+_FIRST_REAL_TIME = 32
 _GENERAL = 2
 _AX, _DI, _ORIGINAL_AX, _IP = 11, 15, 16, 17
 
@@ -119,6 +124,29 @@ def list_pending(directory: Path) -> list[int]:
                     infos = (Fields(entry).text(1) for entry in queue.texts(1))
                     found += [int.from_bytes(info[:4], "little") for info in infos]
     return found
+
+
+@contextlib.contextmanager
+def lifting_signal_limit(pid: int, directory: Path) -> Iterator[None]:
+    """Lift RLIMIT_SIGPENDING until the process is restored, if real-time signals move along.
+
+    CRIU queues the signals under that limit, which also counts the user's other signals on this
+    node, and CRIU fails in its last phase without room.
+    """
+    limits = []
+    if max(list_pending(directory), default=0) >= _FIRST_REAL_TIME:
+        for core in edit(directory, f"core-{pid}.img"):
+            tables = (table for task in core.inner(_TASK) for table in task.inner(_LIMITS))
+            for which, limit in enumerate(one for table in tables for one in table.inner(1)):
+                if which == resource.RLIMIT_SIGPENDING:
+                    for field in (_SOFT, _HARD):
+                        limits.append(limit.number(field))
+                        limit.set(field, _UNLIMITED)
+    yield
+    if limits:
+        soft, hard = (resource.RLIM_INFINITY if one == _UNLIMITED else one for one in limits)
+        with contextlib.suppress(ProcessLookupError):
+            resource.prlimit(pid, resource.RLIMIT_SIGPENDING, (soft, hard))
 
 
 def add_child_signal(directory: Path, pid: int, uid: int, status: int) -> None:

@@ -189,7 +189,8 @@ class Arrivals:
             await self._locator.notify_move(pid)
             # A stand-in would reap a child that ends after the placeholders are chosen.
             async with self._standing.holding_children(arrival):
-                await self._restore_with_children(arrival)
+                with rewrite.lifting_signal_limit(pid, arrival.directory):
+                    await self._restore_with_children(arrival)
             arrival.save()
             faults.hit("arrival-ready", arrival.criu_pid)
         except BaseException:
