@@ -22,6 +22,8 @@ cd /run/ssi/public; rm -f fault.reached /sysroot/root/changed; echo departure-{}
 echo >fault.reached) </dev/null >/dev/null 2>&1 &
 """
 
+EMPTY = r"descriptor \d+ is a Unix socket with an unread empty message\n"
+
 CASES = [
     ("pipe last", "dumped", "moved\nnode2 b'last'"),
     ("pair last", "dumped", "moved\nnode2 b'last'"),
@@ -35,6 +37,10 @@ CASES = [
     ("late_fork", "begun", r"descriptor \d+ is a TCP socket that process \d+ has .*\nnode1 True"),
     ("event", "dumped", r"descriptor \d+ has unread news of .*\nnode1 created"),
     ("event", "sent", "moved\nnode2 overflow"),
+    ("messages SOCK_DGRAM 1 70000 300", "", "moved\nmoved\nnode2 1 70000 300"),
+    ("messages SOCK_DGRAM 0 5", "", EMPTY * 2 + "node1 0 5"),
+    ("messages SOCK_SEQPACKET 3 0 5", "", EMPTY * 2 + "node1 3 0 5"),
+    ("many_objects", "", "moved\nnode2 5000 500"),
     ("deleted_file", "", "moved\nnode2 b'end'"),
     ("connection ::1", "", "moved\nnode2 has answered"),
     (f"connection {node_address(1, ipv6=True)}", "", "moved\nnode2 has answered"),
@@ -95,6 +101,27 @@ def test_a_moving_body_gets_each_signal(trio, sender, receiver):
             trio.try_run(1, "kill", "-9", pid)
             raise
         assert counter.stdout.read().decode() == sent
+
+
+OVER_THE_LIMIT = """
+import os, resource, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGRTMIN])
+for _ in range(20):
+    os.kill(os.getpid(), signal.SIGRTMIN)
+resource.setrlimit(resource.RLIMIT_SIGPENDING, (5, 10))
+print(os.getpid(), flush=True)
+input()
+count = sum(1 for _ in iter(lambda: signal.sigtimedwait([signal.SIGRTMIN], 0), None))
+print(os.uname().nodename, count, resource.getrlimit(resource.RLIMIT_SIGPENDING))
+"""
+
+
+def test_a_process_comes_home_with_more_signals_than_its_limit_allows(trio):
+    with trio.start(1, "onnode", "2", "python3", "-c", OVER_THE_LIMIT) as counter:
+        pid = counter.stdout.readline().decode().strip()
+        moves = [trio.try_run(1, "migrate", node, pid).err for node in "131"]
+        said, _ = counter.communicate(b"\n")
+    assert (moves, said) == ([""] * 3, b"node1 20 (5, 10)\n")
 
 
 def test_a_ghost_keeps_all_signals_that_ssid_has_not_passed_on(trio):

@@ -5,6 +5,7 @@ Runs on node 1. Prints the outcome of `migrate`, then the child's node and the c
 """
 
 import ctypes
+import mmap
 import os
 import resource
 import select
@@ -226,6 +227,43 @@ def event():
 
     child = Child(steps())
     child.move(lambda: Path("new").touch())
+    print(child.step())
+
+
+def messages(kind, *sizes):
+    """Move both ends of a pair; a second move meets messages that have been peeked at."""
+
+    def steps():
+        one, other = socket.socketpair(type=getattr(socket, kind))
+        for size in sizes:
+            one.send(bytes(int(size)))
+        yield
+        other.recv(1, socket.MSG_PEEK)
+        yield " ".join(str(len(other.recv(1 << 17, socket.MSG_DONTWAIT))) for _ in sizes)
+
+    child = Child(steps())
+    child.move()
+    child.move()
+    print(child.step())
+
+
+def many_objects():
+    def steps():
+        resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+        # Neighbors with different rights stay different mappings.
+        rights = mmap.PROT_READ, mmap.PROT_READ | mmap.PROT_WRITE
+        maps = [mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, rights[i % 2]) for i in range(10_000)]
+        for one in maps[1::2]:
+            one[0] = 1
+        poller, pipes = select.epoll(), [os.pipe() for _ in range(500)]
+        for reader, writer in pipes:
+            poller.register(reader, select.EPOLLIN)
+            os.write(writer, b"x")
+        yield
+        yield f"{sum(one[0] for one in maps)} {len(poller.poll(0))}"
+
+    child = Child(steps())
+    child.move()
     print(child.step())
 
 

@@ -45,7 +45,7 @@ logger = logging.getLogger(__name__)
 EXECUTES_S = 0.5
 """A child that has not begun its own program by then goes on with its parent's."""
 REMEMBERED_S = 300.0
-"""A caller that has missed the answer to a move repeats its request within this time."""
+"""A request that is repeated later moves the process to the same target again."""
 TRIES = 3
 CHANGES = 4
 """A move begins again so many times if the process has changed meanwhile."""

@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Empty messages in a socket pair of which a frozen process has both ends.
+
+CRIU takes an empty message for the end of the queue, and would lose it and all messages behind it.
+Peeking does not prove that there is none: the kernel shows an empty message only to the first peek.
+But the kernel charges the sender for each unread message, so an empty message is a charge that the
+other messages do not explain.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import socket
+import sys
+import termios
+from collections.abc import Iterator
+
+from ssi.node.migration.obstacles.sockets import ask_unix
+from ssi.node.process.descriptors import list_open
+from ssi.node.process.device import duplicated_socket
+
+_SEND_BUFFER_FORCE, _PEEK_OFFSET = 32, 42
+_SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
+
+
+def find_obstacles(pid: int) -> Iterator[str]:
+    """Yield each socket of a frozen process that has an empty message; raises OSError."""
+    names = ((fd, name) for fd, name in list_open(pid) if name.startswith("socket:"))
+    fds = {int(name.removeprefix("socket:[").rstrip("]")): fd for fd, name in names}
+    for inode, fd in fds.items():
+        protocol = os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname")
+        if protocol.rstrip(b"\0") != b"UNIX" or (peer := ask_unix(inode).peer) not in fds:
+            continue
+        with duplicated_socket(pid, fd) as sender, duplicated_socket(pid, fds[peer]) as receiver:
+            charge = _read_charge(sender) if sender.type != socket.SOCK_STREAM else 0
+            if charge and charge > _measure_charge(_list_sizes(receiver)):
+                yield f"descriptor {fds[peer]} is a Unix socket with an unread empty message"
+
+
+def _read_charge(sender: socket.socket) -> int:
+    return int.from_bytes(fcntl.ioctl(sender, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+
+
+def _list_sizes(receiver: socket.socket) -> list[int]:
+    """Return the sizes of the unread messages, up to the first empty one that the kernel shows."""
+    sizes, offset = [], 0
+    before = receiver.getsockopt(socket.SOL_SOCKET, _PEEK_OFFSET)
+    with contextlib.ExitStack() as stack, contextlib.suppress(BlockingIOError):
+        stack.callback(receiver.setsockopt, socket.SOL_SOCKET, _PEEK_OFFSET, before)
+        while True:
+            receiver.setsockopt(socket.SOL_SOCKET, _PEEK_OFFSET, offset)
+            if not (size := receiver.recv_into(bytearray(1), 1, _SIZE_ONLY)):
+                break
+            sizes.append(size)
+            offset += size
+    return sizes
+
+
+def _measure_charge(sizes: list[int]) -> int:
+    """Return the kernel's charge for messages of these sizes."""
+    total = 0
+    sender, receiver = socket.socketpair(type=socket.SOCK_DGRAM)
+    with sender, receiver:
+        sender.setsockopt(socket.SOL_SOCKET, _SEND_BUFFER_FORCE, max(sizes, default=0))
+        for size in sizes:
+            sender.send(bytes(size))
+            total += _read_charge(sender)
+            receiver.recv(1)
+    return total
