@@ -318,6 +318,38 @@ def test_a_daemon_whose_sessions_outlive_it_runs_once(trio: Cluster) -> None:
     wait_until(lambda: find("1000005"), "the session does not prevent a start")
 
 
+PLAIN = """\
+#!/bin/sh
+### BEGIN INIT INFO
+# Provides: plain
+# Required-Start:
+# Required-Stop:
+# Default-Start: 2 3 4 5
+# Default-Stop: 0 1 6
+### END INIT INFO
+set -- "--$1" --quiet --oknodo --pidfile /run/plain.pid
+exec start-stop-daemon "$@" --background --make-pidfile --exec /srv/plain -- 1000006
+"""
+
+
+def test_a_script_without_the_lsb_functions_runs_once(trio: Cluster) -> None:
+    install = """
+        cat >/etc/init.d/plain; chmod 755 /etc/init.d/plain; cp /bin/sleep /srv/plain
+        update-rc.d plain defaults && telinit q
+    """
+    trio.run(1, "sh", "-c", install, given=PLAIN.encode())
+    wait_until(lambda: pids(trio, "plain"), "init has started the service")
+    first, init = pids(trio, "plain"), init_node(trio)
+    other = max(set(trio.nodes()) - {init})
+    trio.run(other, "service", "plain", "start")
+    assert "use `service plain start`" in trio.try_run(other, "invoke-rc.d", "plain", "start").err
+    assert pids(trio, "plain") == first
+    trio.run(other, "service", "plain", "stop")
+    assert not pids(trio, "plain")
+    trio.run(init, "invoke-rc.d", "plain", "start")
+    wait_until(lambda: running(trio, "plain") == {"plain": [init]}, "the service runs again")
+
+
 FORKS = """\
 #!/bin/sh
 (trap 'echo TERM >/tmp/forks.said; exit' TERM; touch /run/forks/ready; sleep 1000003 & wait) &
