@@ -158,10 +158,11 @@ def test_off_means_off(calm_trio: Cluster) -> None:
 
 
 def test_the_pinned_stay(calm_trio: Cluster) -> None:
+    """The leveller may place either `setsid` on node 2 before `onnode` pins the process there."""
     command = f"setsid onnode -p 2 sh -c '{BURN}' </dev/null >/dev/null 2>&1 & echo $!"
     pids = start(calm_trio, 1, f"{command}; {command}")
     try:
-        wait_until(lambda: "pinned" in why(calm_trio, pids[0]), "it is said why it stays")
+        wait_until(lambda: all("pinned" in why(calm_trio, pid) for pid in pids), "both are pinned")
         assert find_nodes(calm_trio, pids) == [2, 2]
     finally:
         calm_trio.run(1, "kill", "-9", *map(str, pids))

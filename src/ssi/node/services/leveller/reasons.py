@@ -48,6 +48,11 @@ class Standing:
     """None: the meter has not seen the process work."""
 
 
+def explain_obstacles(obstacles: list[str]) -> str:
+    """Return why a process with these obstacles stays."""
+    return f"the process cannot move: {'; '.join(obstacles)}"
+
+
 def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
     """Return why the leveller leaves a process on its node."""
     if not standing.is_on:
@@ -58,7 +63,7 @@ def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
             "/cluster/etc/loadlevellist"
         )
     if standing.obstacles:
-        return f"the process cannot move: {'; '.join(standing.obstacles)}"
+        return explain_obstacles(standing.obstacles)
     job = standing.job
     if job is None or job.wanted < choice.BUSY:
         return "the process hardly uses the CPU"

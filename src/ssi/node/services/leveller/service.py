@@ -40,7 +40,13 @@ from ssi.node.services.leveller.placing import (
     find_program,
     is_crowded,
 )
-from ssi.node.services.leveller.reasons import Cause, Standing, explain_move, explain_stay
+from ssi.node.services.leveller.reasons import (
+    Cause,
+    Standing,
+    explain_move,
+    explain_obstacles,
+    explain_stay,
+)
 from ssi.node.services.leveller.setting import find_setting, restore_setting
 from ssi.node.services.leveller.subjects import Registered, is_subject, is_users
 
@@ -371,7 +377,9 @@ class Leveller:
         try:
             check_right(pid, request.caller)
             if arrival := self._arrivals.get(pid):
-                return Reply(result=1, text=arrival.why)
+                found = await self._find_obstacles(pid)
+                stays = f"; now {explain_obstacles(found)}" if found else ""
+                return Reply(result=1, text=arrival.why + stays)
             return Reply(text=explain_stay(await self._find_standing(pid), self._list_allowed()))
         except ProcessLookupError:
             return NOBODY
