@@ -225,9 +225,7 @@ def test_many_moves_of_several_at_once(trio: Cluster) -> None:
     *wrong, last = read_moves(trio)
     assert not wrong
     logger.info("%s of %d have moved, ended; node lost %d times", last, MANY, lost)
-    if gone := set(NODES) - set(trio.nodes()):
-        logger.warning("lost by themselves, as by a machine that stands still: %s", gone)
-        trio.add(*gone)
+    assert set(trio.nodes()) == set(NODES)
     check_settled(trio)
     assert int(trio.ssi(*words)) <= before + 8
 

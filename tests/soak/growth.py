@@ -30,6 +30,12 @@ def split_lives(samples: Iterable[Sample], faults: Sequence[Fault]) -> list[list
     return list(lives.values())
 
 
+def list_lows(life: Sequence[Sample]) -> list[int]:
+    """Return the lowest size in each quarter of a life."""
+    cuts = itertools.pairwise(len(life) * quarter // 4 for quarter in range(5))
+    return [min(one.kilobytes for one in life[start:end]) for start, end in cuts if start < end]
+
+
 def check_restarts(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator[str]:
     """A daemon is replaced only after it was killed, or its node."""
     last: dict[tuple[int, str], Sample] = {}
@@ -50,8 +56,7 @@ def check_memory(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator
         if last.kilobytes > first.kilobytes + WARM_UP_KB:
             yield f"{name} has grown from {first.kilobytes} to {last.kilobytes} KB"
         elif last.moment - first.moment >= TREND_S and len(life) >= 8:
-            cuts = itertools.pairwise(len(life) * quarter // 4 for quarter in (1, 2, 3, 4))
-            lows = [min(one.kilobytes for one in life[start:end]) for start, end in cuts]
+            lows = list_lows(life)[1:]
             if all(later > low + TREND_KB for low, later in itertools.pairwise(lows)):
                 yield f"{name} grows steadily: at least {lows} KB in the last three quarters"
 

@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 import collections
+import re
 from collections.abc import Iterable, Iterator
 
-from soak.growth import split_lives
+from soak.growth import list_lows, split_lives
 from soak.history import FAILED, OK, REFUSED
 from soak.journal import Journal
 from soak.run import Settings
@@ -26,13 +27,16 @@ def summarize(settings: Settings, journal: Journal) -> Iterator[str]:
     for outcome in OK, REFUSED, FAILED:
         names = (one.workload for one in journal.operations if one.outcome == outcome)
         yield f"operations {outcome}: {_count(names)}"
+    reasons = (one.text for one in journal.operations if one.outcome == REFUSED)
+    yield f"reasons for refusals: {_count(re.sub('[0-9]+', 'N', text)[:100] for text in reasons)}"
     yield f"faults: {_count(fault.kind for fault in journal.faults if fault.kind != 'boot')}"
     lives = [life for life in split_lives(journal.samples, journal.faults) if len(life) > 1]
     longest = {(life[0].daemon, life[0].node): life for life in sorted(lives, key=len)}
-    for (daemon, node), (first, *_, last) in sorted(longest.items()):
+    for (daemon, node), life in sorted(longest.items()):
+        first, last = life[0], life[-1]
         yield (
             f"{daemon} of node{node}, longest life, {(last.moment - first.moment) / 60:.1f} min: "
-            f"{first.kilobytes} to {last.kilobytes} KB, "
+            f"{first.kilobytes} to {last.kilobytes} KB (lows by quarter: {list_lows(life)}), "
             f"{first.descriptors} to {last.descriptors} descriptors"
         )
 
