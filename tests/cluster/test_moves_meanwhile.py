@@ -40,6 +40,7 @@ CASES = [
     ("messages SOCK_DGRAM 1 70000 300", "", "moved\nmoved\nnode2 1 70000 300"),
     ("messages SOCK_DGRAM 0 5", "", EMPTY * 2 + "node1 0 5"),
     ("messages SOCK_SEQPACKET 3 0 5", "", EMPTY * 2 + "node1 3 0 5"),
+    ("named_socket", "", r"descriptor \d+ is .* with unread datagrams\nnode1 b'second'"),
     ("many_objects", "", "moved\nnode2 5000 500"),
     ("deleted_file", "", "moved\nnode2 b'end'"),
     ("connection ::1", "", "moved\nnode2 has answered"),

@@ -247,6 +247,21 @@ def messages(kind, *sizes):
     print(child.step())
 
 
+def named_socket():
+    def steps():
+        server = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        server.bind("\0meanwhile")
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
+            client.sendto(b"", server.getsockname())
+            client.sendto(b"second", server.getsockname())
+        yield
+        yield [server.recv(9, socket.MSG_DONTWAIT) for _ in range(2)][1]
+
+    child = Child(steps())
+    child.move()
+    print(child.step())
+
+
 def many_objects():
     def steps():
         resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))

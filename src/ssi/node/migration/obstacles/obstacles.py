@@ -34,7 +34,14 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import links, locks
 from ssi.node.migration.files.links import DELETED
-from ssi.node.migration.obstacles import pairs, semaphores, sharing, sockets, threads, unsupported
+from ssi.node.migration.obstacles import (
+    datagrams,
+    semaphores,
+    sharing,
+    sockets,
+    threads,
+    unsupported,
+)
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.devfs.inodes import DIRECTORY
 from ssi.node.objects.mount import CONTROL
@@ -257,7 +264,7 @@ def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
         found += [*_find_mappings(pid), *links.find_obstacles(pid)]
     found += [*unsupported.find_obstacles(pid), *sharing.find_obstacles(pid)]
     if usual.tracer:
-        found += pairs.find_obstacles(pid)
+        found += datagrams.find_obstacles(pid)
     return list(dict.fromkeys(found))
 
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Empty messages in a socket pair of which a frozen process has both ends.
+"""Unread messages in the Unix sockets of a frozen process that CRIU would lose.
 
 CRIU takes an empty message for the end of the queue, and would lose it and all messages behind it.
 Peeking does not prove that there is none: the kernel shows an empty message only to the first peek.
 But the kernel charges the sender for each unread message, so an empty message is a charge that the
-other messages do not explain.
+other messages do not explain. A socket with a name has unknown senders, and so must be empty.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import select
 import socket
 import sys
 import termios
@@ -26,17 +27,29 @@ _SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
 
 
 def find_obstacles(pid: int) -> Iterator[str]:
-    """Yield each socket of a frozen process that has an empty message; raises OSError."""
+    """Yield each socket of a frozen process that may have an empty message; raises OSError."""
     names = ((fd, name) for fd, name in list_open(pid) if name.startswith("socket:"))
     fds = {int(name.removeprefix("socket:[").rstrip("]")): fd for fd, name in names}
     for inode, fd in fds.items():
         protocol = os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname")
-        if protocol.rstrip(b"\0") != b"UNIX" or (peer := ask_unix(inode).peer) not in fds:
+        if protocol.rstrip(b"\0") != b"UNIX":
+            continue
+        own = ask_unix(inode)
+        if own.name and own.kind == socket.SOCK_DGRAM and _is_readable(pid, fd):
+            yield f"descriptor {fd} is the Unix socket {own.name} with unread datagrams"
+        if (peer := own.peer) not in fds:
             continue
         with duplicated_socket(pid, fd) as sender, duplicated_socket(pid, fds[peer]) as receiver:
             charge = _read_charge(sender) if sender.type != socket.SOCK_STREAM else 0
             if charge and charge > _measure_charge(_list_sizes(receiver)):
                 yield f"descriptor {fds[peer]} is a Unix socket with an unread empty message"
+
+
+def _is_readable(pid: int, fd: int) -> bool:
+    with duplicated_socket(pid, fd) as receiver:
+        poller = select.poll()
+        poller.register(receiver, select.POLLIN)
+        return bool(poller.poll(0))
 
 
 def _read_charge(sender: socket.socket) -> int:
