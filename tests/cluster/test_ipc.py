@@ -201,11 +201,12 @@ def test_waiting_is_interrupted(trio: Cluster, key: int, kind: str) -> None:
         waiting = other.begin(*words)  # type: ignore[arg-type]
         waiting.wait_blocked()
         other.kill()
+        other.close()  # until its end a killed waiter may take a message, as on one Linux machine
         if kind == QUEUE:
             home.do("msgsnd", given, 5, "for nobody")
             assert home.do("stat", kind, given)[6] == 1
         else:
-            wait_until(lambda: home.do("semctl", given, 0, GETNCNT) == 0, "nobody waits")
+            assert home.do("semctl", given, 0, GETNCNT) == 0
         home.do("rmid", kind, given)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk, wait_until
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
 
@@ -232,3 +232,27 @@ def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
         assert other.do("msgrcv", queue) == [1, "kept"]
         two.do("rmid", QUEUE, queue)
         two.do("rmid", SEMAPHORES, given)
+
+
+@pytest.mark.parametrize("kind", [QUEUE, SEMAPHORES])
+def test_a_dead_waiter_takes_nothing_from_a_slow_home(trio: Cluster, key: int, kind: str) -> None:
+    with using(trio, 1, 2) as [home, other]:
+        if kind == QUEUE:
+            given = home.do("msgget", key)
+            other.begin("msgrcv", given, 5).wait_blocked()
+        else:
+            given = home.do("semget", key, 1)
+            other.begin("semop", given, [[0, -1, 0]])
+            wait_until(lambda: home.do("semctl", given, 0, GETNCNT) == 1, "the call has arrived")
+        porter = find_porter(trio, 1)
+        pause = f"kill -STOP {porter}; (sleep 3; kill -CONT {porter}) <&- >&- 2>&- &"
+        assert run_in_ramdisk(trio, 1, pause).status == 0
+        other.kill()
+        other.close()
+        if kind == QUEUE:
+            home.do("msgsnd", given, 5, "for the living")
+            assert home.do("msgrcv", given, 5, NOWAIT) == [5, "for the living"]
+        else:
+            home.do("semop", given, [[0, 1, 0]])
+            assert home.do("semctl", given, 0, GETVAL) == 1
+        home.do("rmid", kind, given)
