@@ -328,26 +328,26 @@ PLAIN = """\
 # Default-Stop: 0 1 6
 ### END INIT INFO
 set -- "--$1" --quiet --oknodo --pidfile /run/plain.pid
-exec start-stop-daemon "$@" --background --make-pidfile --exec /srv/plain -- 1000006
+exec start-stop-daemon "$@" --background --make-pidfile --exec /srv/plaind -- 1000006
 """
 
 
 def test_a_script_without_the_lsb_functions_runs_once(trio: Cluster) -> None:
     install = """
-        cat >/etc/init.d/plain; chmod 755 /etc/init.d/plain; cp /bin/sleep /srv/plain
+        cat >/etc/init.d/plain; chmod 755 /etc/init.d/plain; cp /bin/sleep /srv/plaind
         update-rc.d plain defaults && telinit q
     """
     trio.run(1, "sh", "-c", install, given=PLAIN.encode())
-    wait_until(lambda: pids(trio, "plain"), "init has started the service")
-    first, init = pids(trio, "plain"), init_node(trio)
+    wait_until(lambda: pids(trio, "plaind"), "init has started the service")
+    first, init = pids(trio, "plaind"), init_node(trio)
     other = max(set(trio.nodes()) - {init})
     trio.run(other, "service", "plain", "start")
     assert "use `service plain start`" in trio.try_run(other, "invoke-rc.d", "plain", "start").err
-    assert pids(trio, "plain") == first
+    assert pids(trio, "plaind") == first
     trio.run(other, "service", "plain", "stop")
-    assert not pids(trio, "plain")
+    assert not pids(trio, "plaind")
     trio.run(init, "invoke-rc.d", "plain", "start")
-    wait_until(lambda: running(trio, "plain") == {"plain": [init]}, "the service runs again")
+    wait_until(lambda: running(trio, "plaind") == {"plaind": [init]}, "the service is back")
 
 
 FORKS = """\
