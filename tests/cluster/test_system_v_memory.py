@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -103,6 +104,64 @@ def test_who_sleeps_in_it_is_woken(trio: Cluster) -> None:
         two.do("futex", memory, 64, WAKE, 1)
         assert late.result() == 0
         two.do("rmid", MEMORY, memory)
+
+
+@pytest.mark.parametrize("in_file", [False, True])
+def test_a_pending_read_into_a_segment_is_not_lost(trio: Cluster, key: int, *, in_file) -> None:
+    """Another node takes the page while a process waits for data from a third node's FIFO."""
+    fifo = f"/root/fifo{key}"
+    trio.run(1, "mkfifo", fifo)
+    with using(trio, 1, 2, 3) as [one, two, three]:
+        writer, reader = three.do("open", fifo, os.O_RDWR), one.do("open", fifo, os.O_RDONLY)
+        memory = one.do("shmget", key, 4096)
+        one.do("shmat", memory)
+        if in_file:
+            two.do("shmat", memory)
+        reading = one.begin("read_into", memory, reader, 5)
+        reading.wait_blocked()
+        if not in_file:
+            two.do("shmat", memory)
+        two.do("put", memory, 5, " you")
+        three.do("write", writer, "hello")
+        assert reading.result() == 5
+        found = [actor.do("get", memory, 0, 9) for actor in (one, two)]
+        one.do("rmid", MEMORY, memory)
+    assert found == ["hello you"] * 2
+
+
+def test_a_long_read_into_a_segment_is_whole(trio: Cluster, key: int) -> None:
+    """The read takes several requests."""
+    size, text = 3 << 20, "".join(f"{number:8}" for number in range(1000))
+    trio.run(3, "sh", "-c", f'truncate -s 4M /run/disk; printf %s "{text}" >/run/text')
+    trio.run(3, "sh", "-c", f"dd if=/run/text of=/run/disk bs={size - 8000} seek=1 conv=notrunc")
+    disk = trio.run(3, "losetup", "--find", "--show", "/run/disk").strip()
+    with using(trio, 1) as [one]:
+        reader = one.do("open", disk.replace("/dev/", "/devfs/node3/"), os.O_RDONLY)
+        memory = one.do("shmget", key, size)
+        one.do("shmat", memory)
+        assert one.do("read_into", memory, reader, size) == size
+        assert one.do("get", memory, size - 8000, 8000) == text
+        one.do("rmid", MEMORY, memory)
+    trio.run(3, "sh", "-c", f"losetup --detach {disk}; rm /run/disk /run/text")
+
+
+def test_a_segment_with_pinned_pages_is_not_copied(trio: Cluster, key: int) -> None:
+    """A write to another node's full FIFO pins its pages, as O_DIRECT does."""
+    fifo, size = f"/root/fifo{key}", 100_000
+    trio.run(1, "mkfifo", fifo)
+    with using(trio, 1, 2, 3) as [one, two, three]:
+        three.do("open", fifo, os.O_RDWR)
+        writer, memory = one.do("open", fifo, os.O_WRONLY), one.do("shmget", key, size)
+        one.do("shmat", memory)
+        writing = one.begin("write_from", memory, writer, size)
+        writing.wait_blocked()
+        assert refused(lambda: two.do("shmat", memory)) == "EAGAIN"
+        one.do("put", memory, 0, "still here")
+        trio.run(3, "sh", "-c", f"head -c {size} {fifo} >/dev/null")
+        assert writing.result() == size
+        two.do("shmat", memory)
+        assert two.do("get", memory, 0, 10) == "still here"
+        one.do("rmid", MEMORY, memory)
 
 
 def test_attachments_are_counted_everywhere(trio: Cluster, key: int) -> None:

@@ -13,7 +13,7 @@ from support.fifos import Actor, Doing, acting_as
 CREAT, EXCL, NOWAIT, UNDO = 0o1000, 0o2000, 0o4000, 0o10000
 QUEUE, SEMAPHORES, MEMORY = "msg", "sem", "shm"
 
-BUSY = {"semop": 220, "msgsnd": 69, "msgrcv": 70, "futex": 202}
+BUSY = {"semop": 220, "msgsnd": 69, "msgrcv": 70, "futex": 202, "read_into": 0, "write_from": 1}
 """System calls of x86-64 in which a thread waits."""
 
 # Each order is done by a thread of its own, which says its number first.
@@ -62,6 +62,12 @@ def put(id, at, text):
 
 def get(id, at, size):
     return ctypes.string_at(attached[id] + at, size).decode()
+
+def read_into(id, fd, size):
+    return check(libc.read(fd, ctypes.c_void_p(attached[id]), ctypes.c_size_t(size)))
+
+def write_from(id, fd, size):
+    return check(libc.write(fd, ctypes.c_void_p(attached[id]), ctypes.c_size_t(size)))
 
 def add(id, at, value, times=1):
     # lock xadd %rsi, (%rdi), and what was there: one instruction, as no library has it.
@@ -172,6 +178,7 @@ def pulse(id, count):
 
 DO = {name: one for name, one in globals().items() if callable(one)}
 DO |= {"getpid": os.getpid, "become": lambda uid: (os.setgid(uid), os.setuid(uid))[1]}
+DO |= {"open": os.open, "write": lambda fd, text: os.write(fd, text.encode())}
 
 def work(id, do, words):
     threads[id] = threading.get_ident()

@@ -375,5 +375,7 @@ def _map_errno(error: OSError) -> int:
             return errno.EINVAL
         case errno.EOPNOTSUPP:
             return errno.EREMOTE
+        case errno.EBUSY:
+            return errno.EAGAIN
         case _:
             return errno.ENOMEM
