@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, run_in_ramdisk, wait_until
+from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk, wait_until
 from support.families import Parent, move
 
 pytestmark = pytest.mark.reuses
@@ -305,3 +305,33 @@ def test_a_signal_does_not_interrupt_a_connect_that_need_not_wait(trio: Cluster)
         assert python(trio, CONNECTS) == ["/tmp/timed.sock"] * 3
     finally:
         server.communicate()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "echo; {gate}; echo hello | onnode 2 cat",
+        "onnode 2 sh -c 'echo; echo hello; {gate}; exec sleep 1001 >&-' &",
+    ],
+    ids=["a command starts", "a body closes its output"],
+)
+def test_a_new_daemon_has_not_heard_from_its_porter(trio: Cluster, command: str) -> None:
+    directory = trio.run(1, "mktemp", "-d", "-p", "/root").strip()
+    command = command.format(gate="until [ -e go ]; do sleep 0.1; done")
+    script = f"cd {directory}; {{ {command}\n}} | cat >out; touch ended"
+    trio.run(1, "sh", "-c", 'setsid sh -c "$0" </dev/null >/dev/null 2>&1 &', script)
+
+    def has(test: str) -> bool:
+        return trio.try_run(3, "sh", "-c", f"cd {directory}; {test}").status == 0
+
+    wait_until(lambda: has("test -s out"), "the script runs")
+    porter = find_porter(trio, 1)
+    pause = f"kill -STOP {porter}; (sleep 6; kill -CONT {porter}) <&- >&- 2>&- &"
+    assert run_in_ramdisk(trio, 1, pause).status == 0
+    kill_daemon(trio, 1)
+    trio.run(3, "touch", f"{directory}/go")
+    try:
+        wait_until(lambda: has("test -e ended"), "the reader has seen the end of file")
+    finally:
+        trio.try_run(2, "pkill", "-fx", "sleep 1001")
+    assert trio.run(3, "cat", f"{directory}/out") == "\nhello\n"

@@ -123,6 +123,7 @@ class ProcessSpace:
             self._held.take_over()
             self._pagers.take_over()
             await self._arrivals.take_over()
+            await self.porter.wait_ready()  # a process that leaves gets a ghost
             await self.departures.take_over()
             moves = self._arrivals.moves | self.departures.moves
             await self._relays.settle_others(moves)

@@ -72,8 +72,8 @@ class Porter:
         """The kinds for which ssid has announced every handle that has an object."""
         self._ghosts: dict[str, int] = {}
         """The PIDs of ghosts by key; 0 for a ghost that has not started yet."""
-        self._lost_ghosts: set[str] = set()
-        """Former ghosts that the porter may still know."""
+        self._closes: list[Frame] = []
+        """The frames that close ghosts' descriptors, while the porter is not ready."""
         self.ends: dict[tuple[Kind, int], End] = {}
         """The objects that other nodes have open here."""
         self.on_held: dict[Kind, Callable[[End, Sequence[int]], None]] = collections.defaultdict(
@@ -213,30 +213,27 @@ class Porter:
         if self._ghosts.get(key) == pid and not kept:
             return
         self._ghosts[key] = pid
-        if self.is_ready:
+        if self.is_ready or kept:
             data = b"".join(fd.to_bytes(4, "little") for fd in kept)
-            self._send_ghost(key, Operation.OPEN, pid, data)
+            self._send_file(end_of(key, FRAME_GHOST), Operation.OPEN, pid, data)
 
-    def _send_ghost(self, key: str, operation: Operation, pid: int = 0, data: bytes = b"") -> None:
-        end = end_of(key, FRAME_GHOST)
-        self._send(
-            Frame(Type.CALL, Kind.FILE, operation, id=self._next(), end=end, value=pid, data=data)
+    def _send_file(self, end: int, operation: Operation, pid: int = 0, data: bytes = b"") -> None:
+        call = Frame(
+            Type.CALL, Kind.FILE, operation, id=self._next(), end=end, value=pid, data=data
         )
+        if self.is_ready:
+            self._send(call)
+        else:
+            self._closes.append(call)
 
     def close_descriptor(self, key: str, fd: int) -> None:
         """Close the porter's duplicate of a ghost's descriptor that is no longer used."""
-        if self.is_ready:
-            end = end_of(key, fd)
-            self._send(Frame(Type.CALL, Kind.FILE, Operation.CLOSE, id=self._next(), end=end))
+        self._send_file(end_of(key, fd), Operation.CLOSE)
 
     def forget_ghost(self, key: str) -> None:
         """Close the porter's duplicates of all descriptors of a ghost."""
-        if self._ghosts.pop(key, None) is None:
-            return
-        if self.is_ready:
-            self._send_ghost(key, Operation.CLOSE)
-        else:
-            self._lost_ghosts.add(key)
+        if self._ghosts.pop(key, None) is not None:
+            self.close_descriptor(key, FRAME_GHOST)
 
     # -- calls -----------------------------------------------------------------------------------
 
@@ -345,15 +342,14 @@ class Porter:
 
     def _on_ready(self) -> None:
         """Send a newly connected porter all the state that an earlier porter knew."""
+        self._program.set_ready()
         self._send_peers()
-        for frame in (*self._routes.values(), *self._all_routed.values()):
+        closes, self._closes = self._closes, []
+        for frame in (*self._routes.values(), *self._all_routed.values(), *closes):
             self._send(frame)
         for key, pid in self._ghosts.items():
-            self._send_ghost(key, Operation.OPEN, pid)
-        while self._lost_ghosts:
-            self._send_ghost(self._lost_ghosts.pop(), Operation.CLOSE)
+            self._send_file(end_of(key, FRAME_GHOST), Operation.OPEN, pid)
         self._send_channel()
-        self._program.set_ready()
         self._send_listener()
 
     def _lose(self) -> None:

@@ -64,6 +64,7 @@ class Onnode:
         self._ghosts = space.ghosts
         self._stand_ins = space.locator.stand_ins
         self._launcher = space.launcher
+        self._porter = space.porter
         self._calm = Calm()
 
     def register(self, server: LocalServer) -> None:
@@ -113,6 +114,8 @@ class Onnode:
         node = known.node if known else await self._choose(options)
         if node == self._cluster.node:
             return _begin_here(request, output, command, pin=options.pin)
+        # A porter refuses calls on the descriptors of a ghost that ssid could not announce yet.
+        await self._porter.wait_ready()
         state = await self._cluster.wait_known()
         if not known and node not in state.view.members:
             raise NotStarted(f"node{node} is not up", hint="`cluster -v` shows the nodes")

@@ -73,6 +73,7 @@ class Pipes:
         return Opened(-errno.ENOENT if end == -errno.ESTALE else end, self._homes.own.boot)
 
     async def _answer_cancel(self, request: CancelOpen, call: Call) -> None:
+        await self._porter.wait_ready()
         self._porter.cancel(self._porter.owner(call.node), Kind.FIFO, request.number)
 
     # -- deaths ----------------------------------------------------------------------------------
