@@ -133,8 +133,10 @@ def host_client(journal: Journal, port: int, seed: int) -> Iterator[None]:
         while not ended.wait(1):
             worker.perform(lambda worker: network.use_published_port(worker, port))
 
-    threading.Thread(target=work, daemon=True).start()
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
     try:
         yield
     finally:
         ended.set()
+        thread.join(2 * network.PASST_S)  # the last operation writes to the journal
