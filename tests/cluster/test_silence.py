@@ -43,6 +43,37 @@ def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
     trio.run(3, "rm", "/root/journal")
 
 
+# Each datagram goes to all these sockets, so the receiver is slower than the sender.
+RECEIVES = """
+import os, socket, subprocess, sys
+os.setuid(65534)
+sockets = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(300)]
+for one in sockets:
+    one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
+    one.bind(("", 9999))
+subprocess.run(["onnode", "2", "python3", "-c", sys.argv[1]], cwd="/", check=True)
+"""
+FLOODS = """
+import socket, time
+sender = socket.socket(type=socket.SOCK_DGRAM)
+sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+sender.setsockopt(socket.SOL_UDP, 103, 10)  # UDP_SEGMENT: sixty datagrams for each call
+end = time.monotonic() + 20
+while time.monotonic() < end:
+    for _ in range(200):
+        sender.sendto(bytes(600), ("192.168.50.255", 9999))
+"""
+
+
+def test_a_flood_of_packets_costs_no_node(trio: Cluster) -> None:
+    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    trio.run(3, "python3", "-c", RECEIVES, FLOODS)
+    for node in before:
+        trio.run(node, "sh", "-c", WRITE)
+    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+
+
 def test_a_user_cannot_take_the_token(trio: Cluster) -> None:
     script = (
         "import os, socket, sys; os.setuid(65534); s = socket.socket(type=socket.SOCK_DGRAM)\n"
