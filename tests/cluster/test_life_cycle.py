@@ -335,3 +335,26 @@ def test_a_new_daemon_has_not_heard_from_its_porter(trio: Cluster, command: str)
     finally:
         trio.try_run(2, "pkill", "-fx", "sleep 1001")
     assert trio.run(3, "cat", f"{directory}/out") == "\nhello\n"
+
+
+# Kills the bodies as soon as their home has asked for them.
+KILL_WHEN_LISTED = """
+cd /run/ssi/bodies
+while grep -qs '^{"id":"[^}]*"home":1,' *; do sleep 0.1; done
+until grep -qs '^{"id":"[^}]*"home":1,' *; do sleep 0.01; done
+kill -9 $0
+"""
+
+
+def test_bodies_that_end_while_their_home_returns_leave_no_ghost(trio: Cluster) -> None:
+    script = "for i in $(seq 30); do setsid onnode 2 sleep 1002 <&- >&- 2>&- & echo $!; done"
+    pids = trio.run(1, "sh", "-c", script).split()
+    wait_until(lambda: trio.try_run(2, "pgrep", "-cfx", "sleep 1002").out == "30\n", "all run")
+    start = 'setsid sh -c "$0" "$1" </dev/null >/dev/null 2>&1 &'
+    done = trio.try_run(2, "sh", "-c", start, KILL_WHEN_LISTED, " ".join(pids), ramdisk=True)
+    assert done.status == 0, done
+    trio.crash(1)
+    trio.add(1)
+    left = f"cd /proc; ls -d {' '.join(pids)} 2>/dev/null"
+    wait_until(lambda: not run_in_ramdisk(trio, 2, left).out, "the bodies have ended")
+    wait_until(lambda: not run_in_ramdisk(trio, 1, left).out, "their ghosts have ended")

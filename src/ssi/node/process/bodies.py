@@ -314,7 +314,7 @@ class Bodies(Driver[Body]):
         await self.ready.wait()
         ours = []
         for body in self.all:
-            if origin_of(body.pid) == call.node and body.home in {0, call.node}:
+            if origin_of(body.pid) == call.node and (body.held or not body.home):
                 with contextlib.suppress(ProcessLookupError):
                     uid = read_caller(body.pid).uids[0]
                     ours.append(messages.HoldGhost(body.id, body.pid, uid))

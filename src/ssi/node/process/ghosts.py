@@ -59,6 +59,8 @@ class Ghosts(Driver[Ghost]):
         self._calls: dict[int, tuple[str, bytes]] = {}
         """The ghost's ID and the order, for each order whose result a body waits for."""
         self._results: dict[int, tuple[int, bytes]] = {}
+        self.listing: set[int] = set()
+        """The nodes whose bodies are getting held ghosts. A report must not come before these."""
         self.on_orphan: Callable[[Ghost], object] = lambda _: None
         """Called when the parent of a placeholder has ended."""
         for ghost in self:
@@ -277,6 +279,7 @@ class Ghosts(Driver[Ghost]):
             await self.settle(ghost)
 
     async def _answer_state(self, request: messages.BodyChanged, call: Call) -> None:
+        await self.wait_for(lambda: call.node not in self.listing)
         if ghost := self.get(request.id):
             # The body's node forgets an ended body, and would obey a repeated start.
             await self.wait_for(lambda: not ghost.starts)
@@ -288,6 +291,7 @@ class Ghosts(Driver[Ghost]):
             await self.follow_change(ghost)
 
     async def _answer_moved(self, request: messages.BodyMoves, call: Call) -> bool:
+        await self.wait_for(lambda: call.node not in self.listing)
         if ghost := self.get(request.id):
             # The source would forget the body, and obey a repeated start.
             await self.wait_for(lambda: not ghost.starts)

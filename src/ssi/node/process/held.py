@@ -34,13 +34,15 @@ class Held:
 
     async def hold_all(self, node: int) -> None:
         """Recreate the ghosts of bodies on `node` that this node started before its reboot."""
+        self._ghosts.listing.add(node)
         try:
-            bodies = await self._family.rpc.ask(node, messages.ListBodies())
+            for one in await self._family.rpc.ask(node, messages.ListBodies()):
+                await self._hold(one, node)
         except SsiError as error:
             logger.warning("node%d does not list this node's bodies: %s", node, error)
-            return
-        for one in bodies:
-            await self._hold(one, node)
+        finally:
+            self._ghosts.listing.discard(node)
+            self._ghosts.changes.notify()
 
     async def _answer(self, request: messages.HoldGhost, call: Call) -> bool:
         return await self._hold(request, call.node)

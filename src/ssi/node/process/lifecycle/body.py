@@ -47,7 +47,7 @@ class Body(Entry):
     SAVED = (
         "home", "serial", "phase", "before", "pid", "start_time", "parent", "tty", "pinned",
         "devices", "foreground", "status", "job", "kept", "leaves", "doomed", "hangs_up", "handles",
-        "twins",
+        "twins", "held",
     )  # fmt: skip
 
     home: int
@@ -81,6 +81,8 @@ class Body(Entry):
     """The ghost has been killed."""
     hangs_up: bool = False
     """The home has died, and the body has yet to lose its parent and its terminal."""
+    held: bool = False
+    """The home has promised a new ghost, and its ssid may die before making that ghost."""
     handles: dict[int, int] = field(default_factory=dict)
     """How often each of the ghost's descriptors is open here."""
     twins: dict[int, list[int]] = field(default_factory=dict)
@@ -341,7 +343,7 @@ def on_hung_up(body: Body) -> Body:
 
 def on_home(body: Body, home: int) -> Body:
     """The home holds the body's PID by a new ghost."""
-    return replace(body, home=home, boot=(0, ""))
+    return replace(body, home=home, boot=(0, ""), held=True)
 
 
 def on_open(body: Body, fd: int) -> Body:
