@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import concurrent.futures
 import itertools
 import os
 import random
@@ -172,6 +173,36 @@ def test_a_death_is_confirmed_without_the_daemons(trio: Cluster) -> None:
     ticks = [int(line) for line in trio.run(1, "cat", "/root/ticks.said").splitlines()]
     trio.run(1, "sh", "-c", "rm -r /root/ticks*")
     assert max(later - tick for tick, later in itertools.pairwise(ticks)) < STOPPED_S / 2
+
+
+# Replaces this node's fence agent by one that waits for /run/go, and stops dlm_controld meanwhile.
+SLOW = """\
+mv /sbin/fence_ssi /sbin/fence_ssi.now && cat >/sbin/fence_ssi <<end && chmod +x /sbin/fence_ssi
+#!/bin/sh
+kill -STOP \\$PPID; echo \\$PPID >/run/stopped
+until [ -e /run/go ]; do sleep 0.1; done
+exec /sbin/fence_ssi.now
+end
+"""
+
+
+def test_a_slow_fence_agent_spares_the_next_boot(trio: Cluster) -> None:
+    def count(text: str) -> int:
+        return (trio.logs / "supervisor.log").read_text().count(text)
+
+    admitted, asked = count("node3: admit"), count("asks to fence node3")
+    assert run_in_ramdisk(trio, 1, SLOW).status == 0
+    trio.crash(3)
+    wait_until(lambda: not run_in_ramdisk(trio, 1, "[ -s /run/stopped ]").status, "it has begun")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        adding = pool.submit(trio.add, 3)
+        wait_until(lambda: count("node3: admit") > admitted, "node3 is admitted again")
+        run_in_ramdisk(trio, 1, "touch /run/go")
+        wait_until(lambda: count("asks to fence node3") > asked, "the host has decided")
+        run_in_ramdisk(trio, 1, f"kill -CONT $(cat /run/stopped); {IN_TIME}")
+        adding.result()
+    assert trio.sees_all(1, 2, 3)
+    trio.run(3, "sh", "-c", f"{WRITE}; rm /root/twice")
 
 
 # Replaces this node's fence agent by one that fences node 3 only once node 3 has rejoined.

@@ -178,6 +178,8 @@ class Fence(Record):
 
     node: NodeNumber
     id: str
+    age_s: float = 0.0
+    """How long ago dlm_controld started the agent."""
 
 
 class Fenced(Record):

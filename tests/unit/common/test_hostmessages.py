@@ -37,7 +37,7 @@ LINES = {
     m.LeaveCluster(): '"is":"leave"',
     m.ConsoleSize(24, 80): '"is":"size","rows":24,"columns":80',
     m.ResetStreams(): '"is":"streams-again"',
-    m.Fence(2, "x"): '"node":2,"id":"x"',
+    m.Fence(2, "x", 0.5): '"node":2,"id":"x","age_s":0.5',
     m.Fenced("x"): '"id":"x","dead":true',
     r.Start((1,)): '"do":"start","nodes":[1]',
     r.Add((1,)): '"do":"add","nodes":[1]',

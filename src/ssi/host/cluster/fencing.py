@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Collection, Coroutine
 
 from ssi.common import wire
@@ -32,6 +33,12 @@ class Fencing:
         self._changes = changes
         self._crash = crash
         self._grace_s = GRACE_TOKENS * token_ms / 1000
+        self._admitted: dict[int, float] = {}
+        """When each node was last admitted, and so could first be a reason for a fence."""
+
+    def on_admitted(self, node: int) -> None:
+        """Record that `node` may start its lock manager from now on."""
+        self._admitted[node] = time.monotonic()
 
     async def serve(self, member: Member, group: asyncio.TaskGroup) -> None:
         """Answer the requests of `member`; fences run in `group`, and outlive the member."""
@@ -41,10 +48,17 @@ class Fencing:
             except ProtocolError as error:
                 logger.warning("refused from node%d's fence agent: %s", member.number, error)
                 continue
-            group.create_task(self._fence(member, request.node, request.id))
+            group.create_task(self._fence(member, request))
 
-    async def _fence(self, requester: Member, victim: int, request_id: str) -> None:
+    async def _fence(self, requester: Member, request: Fence) -> None:
         """Judge, kill, confirm. The answer goes out only when nothing of the victim is left."""
+        victim, decided = request.node, time.monotonic() - request.age_s
+        if decided < self._admitted.get(victim, decided):
+            # dlm_controld ends its agent when the new boot joins; an answer would expel that boot.
+            logger.info("node%d asks to fence node%d: an earlier boot", requester.number, victim)
+            await self._changes.wait_for(lambda: not self._arbiter.has_locks(victim))
+            requester.virtual.fence.post(Fenced(request.id))
+            return
         verdict = self._arbiter.judge(requester.number, victim)
         if verdict is Verdict.WAIT:
             verdict = await self._wait_for_other_side(requester.number, victim)
@@ -54,7 +68,7 @@ class Fencing:
             return
         if verdict is not Verdict.DEAD:
             await self._crash([victim], f"the node did not answer node{requester.number} in time")
-        requester.virtual.fence.post(Fenced(request_id))
+        requester.virtual.fence.post(Fenced(request.id))
 
     async def _wait_for_other_side(self, requester: int, victim: int) -> Verdict:
         judge = self._arbiter.judge

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Itera
 from pathlib import Path
 
 from ssi.common.addresses import CLUSTER_ADDRESS, is_cluster_address
-from ssi.common.arbiter import Arbiter
+from ssi.common.arbiter import Arbiter, Order
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
 from ssi.common.half import STORAGE_NODES
@@ -525,6 +525,8 @@ class Supervisor:
     def _give_orders(self) -> None:
         for node, order in self._arbiter.orders():
             logger.info("node%d: %s", node, order.value.KIND)
+            if order is Order.ADMIT:
+                self._fencing.on_admitted(node)
             if node in self.members:
                 self.members[node].virtual.line.post(order.value)
 
