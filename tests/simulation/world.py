@@ -174,6 +174,7 @@ class Ssid:
     async def run(self):
         """Wire the parts as space.py does."""
         porter = types.SimpleNamespace(**dict.fromkeys(PORTER, lambda *_: 0))
+        porter.wait_ready, self.porter = self.world.pause, porter
         cluster, rpc, stand_ins = self.cluster, self.rpc, self.stand_ins
         driver.DIRECTORY = self.node.directory
         self.ghosts = ghosts.Ghosts(cluster, self, porter, rpc)
