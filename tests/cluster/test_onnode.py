@@ -287,6 +287,25 @@ os._exit(0)
 """
 
 
+@pytest.mark.parametrize("prefix", ["", "setsid"])
+def test_commands_start_while_their_parent_ends(trio: Cluster, prefix: str) -> None:
+    script = f"for i in $(seq 30); do {prefix} onnode 2 sh -c 'echo ran; sleep 3' & done"
+    assert bash(trio, 1, f"({script}) | timeout 60 cat") == "ran\n" * 30
+    wait_until(lambda: not bash(trio, 1, "pgrep -fx '.*echo ran; sleep 3'"), "their ends are noticed")
+
+
+def test_a_parent_goes_on_when_its_stand_in_is_killed(trio: Cluster) -> None:
+    script = "onnode 2 sleep 1000 & echo $$ $!; wait $!; echo $?; onnode 2 hostname"
+    shell = trio.start(1, "bash", "-c", script)
+    assert shell.stdout
+    parent, child = shell.stdout.readline().decode().split()
+    wait_until(lambda: trio.try_run(2, "pgrep", "-x", "sleep", "-P", parent).out, "it runs")
+    assert run_in_ramdisk(trio, 2, f"kill -KILL {parent}").status == 0
+    wait_until(lambda: trio.run(2, "ps", "-o", "ppid=", "-p", child).split() == ["1"], "an orphan")
+    trio.run(1, "kill", child)
+    assert shell.communicate(timeout=30)[0] == b"143\nnode2\n"
+
+
 def test_a_stand_in_that_does_not_end_holds_nobody_up(trio: Cluster) -> None:
     shell = trio.start(1, "bash", "-c", "onnode 2 sleep 1000 >/dev/null 2>&1 & echo $$ $!; read x")
     assert shell.stdout

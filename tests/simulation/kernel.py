@@ -189,7 +189,7 @@ class StandIns:
     def find(self, *_):
         return None
 
-    end_unused = leave = find
+    end_unused = leave = note_start = find
 
     def job_of(self, key):
         if (job := self._jobs.get(key)) and not (job[1] is None or is_final(job[1])):

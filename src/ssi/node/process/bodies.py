@@ -67,6 +67,7 @@ class Bodies(Driver[Body]):
         self.ready = asyncio.Event()
         """Set once ssid has taken over the previous ssid's bodies, and can start new bodies."""
         stand_ins.on_change = self._on_job
+        stand_ins.on_end = self._watch_below
         ics.serve(
             messages.ListBodies.answered_by(self._answer_list),
             messages.SignalBody.answered_by(self._answer_signal),
@@ -158,9 +159,8 @@ class Bodies(Driver[Body]):
 
     async def _orphan(self, body: Body) -> None:
         """End the stand-in of a parent that has ended, so that the kernel orphans the body."""
-        if parent := body.parent:
-            self._watch_below(parent)
-            await self._stand_ins.end(parent)
+        if body.parent:
+            await self._stand_ins.end(body.parent)
 
     def _watch_below(self, parent: int) -> None:
         """Watch the bodies and remnants whose parent is no stand-in from now on."""
@@ -242,6 +242,7 @@ class Bodies(Driver[Body]):
                 self.apply(
                     body, life.on_start, await client.start(body.job, attempt, opened, numbers)
                 )
+            self._stand_ins.note_start(body)
 
         try:
             await start(program.pid)

@@ -21,6 +21,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
+from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.node.base import features
 from ssi.node.base.pids import any_pid, origin_of
@@ -78,16 +79,27 @@ class StandIns:
         """Set once /devfs exists, from which the visitors' stand-ins take /dev."""
         self.on_change: Callable[[str, int], None] = lambda _key, _status: None
         """Called when a child of any stand-in stops, continues or ends (Launcher.on_change)."""
+        self.on_end: Callable[[int], None] = lambda _pid: None
+        """Called with the PID of a stand-in that ends, or has been killed."""
+        self._starting: set[object] = set()
+        """The users that have a stand-in, and no process yet."""
+        self._starts = Changes()
         self._lock = asyncio.Lock()
         """Each wait under this lock has a timeout: every process that comes needs a stand-in."""
         self._tasks = Tasks()
 
-    async def _in_turn(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run `work` under the lock, and to its end."""
+    async def _in_turn(self, work: Coroutine[Any, Any, T], *, ends: int = 0) -> T:
+        """Run `work` under the lock, and to its end, once no start needs the stand-in `ends`."""
+
+        def is_free() -> bool:
+            return ends not in self._all or self._starting.isdisjoint(self._all[ends].users)
 
         async def do() -> T:
-            async with self._lock:
-                return await work
+            while True:
+                await self._starts.wait_for(is_free)
+                async with self._lock:
+                    if is_free():
+                        return await work
 
         return await self._tasks.finish(do())
 
@@ -148,7 +160,7 @@ class StandIns:
             if path.name.startswith(VISITORS):
                 self._visitors[int(path.name.removeprefix(VISITORS))] = client
             else:
-                self._all[int(path.name)] = StandIn(int(path.name), client, None)
+                self._add(StandIn(int(path.name), client, None))
         for one in self._all.values():
             with contextlib.suppress(OSError):
                 one.devices = self.devices_of(one.pid)
@@ -156,6 +168,16 @@ class StandIns:
                 if key.startswith(PREFIX) and (below := self._all.get(_pid_of(key))):
                     below.above = one
                     one.users.add(below)
+
+    def _add(self, one: StandIn) -> None:
+        self._all[one.pid] = one
+        self._tasks.spawn(self._end_if_killed(one, one.client))
+
+    async def _end_if_killed(self, one: StandIn, client: Launcher) -> None:
+        await client.wait_gone()
+        async with self._lock:
+            if one.client is client:
+                await self._end(one)
 
     def end_unused(self) -> None:
         """Schedule the end of the stand-ins that have no registered user."""
@@ -174,14 +196,21 @@ class StandIns:
         `parents` are the ancestors of `user` that matter, nearest first. The visitors' stand-in
         replaces a parent whose PID is in no node's range (each node has such PIDs for itself), or
         is taken here. `devices` is the node whose /dev `user` has; a whole session has the same
-        /dev. Raises OSError or SsiError if there is no place at all.
+        /dev. The stand-in stays until `note_start` or `leave`. Raises OSError or SsiError if there
+        is no place at all.
         """
         try:
             async with asyncio.timeout(SHOWN_S):
                 await self.devices_shown.wait()
         except TimeoutError as error:
             raise SsiError(f"node{self._node} has no /devfs yet") from error
+        self._starting.add(user)
         return await self._in_turn(self._use(user, parents, session, group, devices))
+
+    def note_start(self, user: object) -> None:
+        """Record that the start of `user` is over."""
+        self._starting.discard(user)
+        self._starts.notify()
 
     async def _use(
         self, user: object, parents: Sequence[int], session: int, group: int, devices: int
@@ -226,7 +255,7 @@ class StandIns:
                 self._find_above(pid, session, parents), session, devices, parents
             )
         one = await self._make(pid, session, above, devices)
-        self._all[pid] = one
+        self._add(one)
         if above:
             above.users.add(one)
         return one
@@ -283,6 +312,7 @@ class StandIns:
 
     def leave(self, user: object) -> None:
         """Remove `user` from the users of all stand-ins."""
+        self.note_start(user)
         for one in self._all.values():
             if user in one.users:
                 one.users.discard(user)
@@ -308,6 +338,7 @@ class StandIns:
         if one.ending:
             one.ending.cancel()
             one.ending = None
+        self.on_end(one.pid)
         one.client.end()
         parent, key = self.parent_of(one.above, one.devices), f"{PREFIX}{one.pid}"
         if not await self._wait_end(parent, key, timeout_s=END_S):
@@ -343,10 +374,11 @@ class StandIns:
         Returns None if other stand-ins of the session need this stand-in, or are its children.
         Raises OSError, SsiError.
         """
-        return await self._in_turn(self._give_place(pid, group, session))
+        return await self._in_turn(self._give_place(pid, group, session), ends=pid)
 
     async def _give_place(self, pid: int, group: int, session: int) -> tuple[StandIn, str] | None:
-        one = self._all[pid]
+        if (one := self._all.get(pid)) is None:
+            raise SsiError("its stand-in has ended")
         await self._end_unused_below(one)
         if any(isinstance(user, StandIn) for user in one.users):
             return None
@@ -383,17 +415,19 @@ class StandIns:
         # The kernel may still report ssid as the socket's listener.
         one.client.pid = one.pid
         one.client.adopt(children)
-        self._all[one.pid] = one
+        self._add(one)
         if one.above:
             one.above.users.add(one)
 
     async def end(self, pid: int) -> None:
-        """End a stand-in even if used: its process has ended, or another process needs the PID."""
-        await self._in_turn(self._end_by_pid(pid))
+        """End a stand-in whose process has ended. The kernel orphans the stand-in's children."""
+        await self._in_turn(self._end_by_pid(pid), ends=pid)
 
     async def _end_by_pid(self, pid: int) -> None:
         if one := self._all.get(pid):
             await self._end(one)
+        else:
+            self.on_end(pid)  # a failed arrival has lost the stand-in
 
 
 def _kill(pid: int | None) -> None:

@@ -181,6 +181,7 @@ class Launcher:
         self._jobs: dict[str, _Job] = {}
         self._failed: dict[str, tuple[int, bool]] = {}
         self._listed = False
+        self._is_stand_in = False
         self._changes = Changes()
         self.kept: dict[str, int] = {}
         """The descriptors that the launcher keeps for this or an earlier ssid; complete once
@@ -221,6 +222,7 @@ class Launcher:
         """Connect to a stand-in; raises OSError if the stand-in does not exist."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
         connection.connect(os.fspath(self._path))
+        self._is_stand_in = True
         self._take(connection)
         await self._changes.wait_for(lambda: self._listed or self._socket is None)
 
@@ -279,7 +281,8 @@ class Launcher:
         self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None
     ) -> int:
         assert len(key) <= MAX_KEY
-        await self.wait_connected()
+        if not self._is_stand_in:  # no stand-in is started again
+            await self.wait_connected()
         if key not in self._jobs:
             self._failed.pop(key, None)
             packet, strings = _pack_start(key, program, numbers or range(len(fds)))
