@@ -24,6 +24,7 @@
  * The switch drops and counts the excess, and never stops a sender for a slow receiver: one stopped
  * node would cut every other node off from all peers, and the cluster would lose live members.
  * (An uplink serves one node alone, and the cluster's ways out the director: there reading does pause.)
+ * corosync's frames and ARP go ahead in a node's queue, so that no user's flood breaks the ring.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -53,6 +54,7 @@ enum {
 	CLUSTER_GATEWAY = 0xfd,
 	TCP = 6,
 	UDP = 17,
+	RING_PORT = 905,	/* PORT in common/totem.py; corosync also sends from the port below */
 	HEADER_BYTES = 14,
 	IP_BYTES = 20,
 	IP6_BYTES = 40,
@@ -60,7 +62,8 @@ enum {
 	PREFIX_BYTES = 4,
 	BATCH = 32,
 	EVENTS = 64,
-	QUEUE_BYTES = 1 << 20,	/* of one port: a TCP window and not much more */
+	QUEUE_BYTES = 4 << 20,	/* of one port: a TCP window and not much more */
+	FRAME_CHARGE = 1024,	/* for each queued frame: a small frame costs its receiver time too */
 	DELAYED_FRAMES = 1 << 16,
 	DELAYED_BYTES = 64 << 20,
 	PPM = 1000000,
@@ -121,6 +124,7 @@ struct port {
 	unsigned node;
 	bool wants_write, paused, unreported;
 	struct frames held;
+	struct frame *last_urgent;	/* of those at the head of `held` */
 	size_t queued;
 	unsigned char *inbox;	/* of an uplink: the beginning of a frame whose end is still to come */
 	size_t inbox_used;
@@ -232,8 +236,10 @@ static void drop_first(struct port *port)
 {
 	struct frame *frame = TAILQ_FIRST(&port->held);
 
+	if (frame == port->last_urgent)
+		port->last_urgent = NULL;
 	TAILQ_REMOVE(&port->held, frame, entry);
-	port->queued -= frame->length;
+	port->queued -= frame->length + FRAME_CHARGE;
 	free(frame);
 }
 
@@ -316,28 +322,38 @@ static void count_out(struct port *port, size_t bytes)
 	port->counters.bytes_out += bytes;
 }
 
-/* Queue a frame that the socket does not take now; a stream has taken `sent` bytes already. */
-static void hold(struct port *port, const struct iovec *part, size_t sent)
+static bool is_urgent(const unsigned char *frame, size_t length);
+
+/* Queue a frame, or drop it if the queue is full. */
+static void enqueue(struct port *port, const struct iovec *part)
 {
-	const size_t prefix = port->kind == NODE ? 0 : PREFIX_BYTES;
+	const bool urgent = port->kind == NODE && is_urgent(part->iov_base, part->iov_len);
 	struct frame *frame = NULL;
 
-	/* The rest of a frame that was begun must follow it, or the stream is out of step for good. */
-	if (sent || port->queued + part->iov_len <= QUEUE_BYTES)
-		frame = new_frame(part->iov_base, part->iov_len, prefix);
+	if (port->queued + part->iov_len <= (urgent ? 2 * QUEUE_BYTES : QUEUE_BYTES))
+		frame = new_frame(part->iov_base, part->iov_len, port->kind == NODE ? 0 : PREFIX_BYTES);
 	if (!frame) {
 		port->counters.full++;
-		if (sent)
-			lose(port);
 		return;
 	}
-	frame->sent = sent;
-	TAILQ_INSERT_TAIL(&port->held, frame, entry);
-	port->queued += frame->length;
-	port->counters.held++;
+	if (!urgent)
+		TAILQ_INSERT_TAIL(&port->held, frame, entry);
+	else if (port->last_urgent)
+		TAILQ_INSERT_AFTER(&port->held, port->last_urgent, frame, entry);
+	else
+		TAILQ_INSERT_HEAD(&port->held, frame, entry);
+	if (urgent)
+		port->last_urgent = frame;
+	port->queued += frame->length + FRAME_CHARGE;
+	port->counters.held += port->wants_write;
+}
+
+/* Queue a frame that a node's socket does not take now. */
+static void hold(struct port *port, const struct iovec *part)
+{
 	set_wants_write(port, true);
-	if (port->kind == NODE)
-		pause_senders_to(port->node, true);
+	pause_senders_to(port->node, true);
+	enqueue(port, part);
 }
 
 /* Whether a failed send means: later. Anything else costs the one frame; a hangup shows in reading. */
@@ -363,57 +379,50 @@ static void send_messages(struct port *port, struct iovec *parts, unsigned count
 		if (sent > 0)
 			done += (unsigned)sent;
 		else if (is_full(errno))
-			hold(port, &parts[done++], 0);
+			hold(port, &parts[done++]);
 		else {
 			port->counters.full++;
 			done++;
 		}
 	}
 	for (; done < count; done++)
-		hold(port, &parts[done], 0);
+		hold(port, &parts[done]);
 }
 
-static void send_stream(struct port *port, struct iovec *part)
+/*
+ * Send the beginning of a frame with a descriptor, at which the receiver's read ends. Debian 12's passt
+ * then takes one frame at a time. It loops for ever, and floods the node, if one read has two segments
+ * of a connection that opens or closes, such as a repeated SYN. The cut is inside the frame, because
+ * only then does that passt read again without new data. The kernel discards the descriptor.
+ */
+static ssize_t send_beginning(int fd, struct frame *frame)
 {
-	uint32_t size = htonl((uint32_t)part->iov_len);
-	struct iovec whole[2] = { { &size, sizeof size }, *part };
-	struct msghdr message = { .msg_iov = whole, .msg_iovlen = 2 };
-	ssize_t sent = 0;
+	_Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))] = { 0 };
+	struct iovec part = { frame->bytes, PREFIX_BYTES + 1 };
+	struct msghdr message = {
+		.msg_iov = &part, .msg_iovlen = 1, .msg_control = room, .msg_controllen = sizeof room,
+	};
+	struct cmsghdr *head = CMSG_FIRSTHDR(&message);
 
-	if (TAILQ_EMPTY(&port->held)) {
-		sent = sendmsg(port->fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
-		if (sent < 0 && !is_full(errno)) {
-			port->counters.full++;
-			return;
-		}
-	}
-	if (sent == (ssize_t)(PREFIX_BYTES + part->iov_len))
-		count_out(port, part->iov_len);
-	else
-		hold(port, part, sent < 0 ? 0 : (size_t)sent);
+	*head = (struct cmsghdr){ .cmsg_len = CMSG_LEN(sizeof(int)), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS };
+	memcpy(CMSG_DATA(head), &timer_fd, sizeof timer_fd);
+	return sendmsg(fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
 }
 
-static void send_frames(struct port *port, struct iovec *parts, unsigned count)
-{
-	if (port->kind == NODE) {
-		send_messages(port, parts, count);
-		return;
-	}
-	for (unsigned i = 0; i < count && port->fd >= 0; i++)
-		send_stream(port, &parts[i]);
-}
-
-/* The socket has room again: send the queued frames. */
+/* Send the queued frames, as far as the socket has room. */
 static void drain(struct port *port)
 {
 	struct frame *frame;
 
 	while ((frame = TAILQ_FIRST(&port->held))) {
-		ssize_t sent = send(port->fd, frame->bytes + frame->sent, frame->length - frame->sent,
-				    MSG_DONTWAIT | MSG_NOSIGNAL);
+		ssize_t sent = port->kind != NODE && !frame->sent ? send_beginning(port->fd, frame) :
+			send(port->fd, frame->bytes + frame->sent, frame->length - frame->sent,
+			     MSG_DONTWAIT | MSG_NOSIGNAL);
 
-		if (sent < 0 && is_full(errno))
+		if (sent < 0 && is_full(errno)) {
+			set_wants_write(port, true);
 			return;
+		}
 		if (sent < 0)
 			port->counters.full++;
 		else if (frame->sent + (size_t)sent < frame->length) {
@@ -426,6 +435,19 @@ static void drain(struct port *port)
 	set_wants_write(port, false);
 	if (port->kind == NODE)
 		pause_senders_to(port->node, false);
+}
+
+static void send_frames(struct port *port, struct iovec *parts, unsigned count)
+{
+	if (port->kind == NODE) {
+		send_messages(port, parts, count);
+		return;
+	}
+	for (unsigned i = 0; i < count; i++) {
+		enqueue(port, &parts[i]);
+		if (!port->wants_write)
+			drain(port);
+	}
 }
 
 /* ---- delayed frames ---- */
@@ -579,6 +601,17 @@ static struct flow flow_of(const unsigned char *frame, size_t length)
 	if ((protocol != TCP && protocol != UDP) || numbers + 4 > frame + length)
 		return (struct flow){ 0 };
 	return (struct flow){ protocol, numbers[0] * 256U + numbers[1], numbers[2] * 256U + numbers[3] };
+}
+
+/* Only root can send from corosync's ports. A later fragment has a user's data in place of ports. */
+static bool is_urgent(const unsigned char *frame, size_t length)
+{
+	const unsigned char *packet = frame + HEADER_BYTES;
+	struct flow flow = { 0 };
+
+	if (is_packet(frame, length) && !(packet[6] & 0x1f) && !packet[7])
+		flow = flow_of(frame, length);
+	return is_arp(frame) || (flow.protocol == UDP && (flow.from == RING_PORT || flow.from == RING_PORT - 1));
 }
 
 /* Whether an address in a packet is the cluster's gateway, which is the host itself to passt. */

@@ -21,7 +21,9 @@ from ssi.host.build import native
 from ssi.host.net.faults import Faults
 
 SOCKET_BUFFER_BYTES = 2 << 20
-"""Of each end of a node's wire. The kernel takes less (net.core.wmem_max) without complaint."""
+"""Of a node's end of its wire. The kernel takes less (net.core.wmem_max) without complaint."""
+SWITCH_BUFFER_BYTES = 256 << 10
+"""Of the switch's end. Small: corosync's frames can go ahead only in the switch's own queue."""
 
 ANSWER_DEADLINE_S = 10
 """The switch answers in microseconds, later on a swapping host. Beyond this, the switch hangs."""
@@ -311,6 +313,6 @@ class Switch:
 def _wire() -> tuple[socket.socket, socket.socket]:
     """Return both ends of a node's wire; only the buffer for sending counts with Unix sockets."""
     ends = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    for end in ends:
-        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+    for end, size in zip(ends, (SOCKET_BUFFER_BYTES, SWITCH_BUFFER_BYTES), strict=True):
+        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size)
     return ends

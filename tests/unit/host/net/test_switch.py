@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import random
 import select
@@ -20,6 +21,7 @@ from typing import Any
 
 import pytest
 
+from ssi.common import totem
 from ssi.common.errors import SsiError
 from ssi.host.build import native
 from ssi.host.net.faults import ALL, Faults
@@ -142,6 +144,30 @@ def test_what_was_held_for_a_slow_receiver_arrives_in_order() -> None:
                 sent += 1
             for number in range(sent):
                 assert (await receive(wires[2]))[14:18] == number.to_bytes(4, "big")
+
+    run(test())
+
+
+def datagram(port: int, text: bytes, *, offset: int = 0) -> bytes:
+    """Return a frame from a UDP port of node 1 to node 2."""
+    packet = struct.pack(">B5xHxB10xHH4x", 0x45, offset, socket.IPPROTO_UDP, port, totem.PORT)
+    return mac(2) + mac(1) + b"\x08\x00" + packet + text
+
+
+def test_the_frames_of_the_ring_go_ahead_of_a_flood() -> None:
+    async def test() -> None:
+        async with switched(1, 2, 3) as (switch, wires):
+            send = functools.partial(asyncio.get_running_loop().sock_sendall, wires[1])
+            while not (await switch.stats())[Port(PortKind.NODE, 2)].full:
+                for _ in range(500):
+                    await send(datagram(5000, b"flood"))
+            urgent = [datagram(totem.PORT, b"token"), datagram(totem.PORT - 1, b"join")]
+            for one in (datagram(totem.PORT, b"a later fragment", offset=1), *urgent):
+                await send(one)
+            await barrier(wires, 1, 3)
+            for _ in range((await switch.stats())[Port(PortKind.NODE, 2)].frames_out):
+                assert (await receive(wires[2])).endswith(b"flood")
+            assert [await receive(wires[2]) for _ in urgent] == urgent
 
     run(test())
 

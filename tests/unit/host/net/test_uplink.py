@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import socket
+import struct
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
@@ -72,6 +73,40 @@ def test_a_published_port_is_forwarded_to_the_node() -> None:
                 syn = await receive(wires[3])
                 assert syn[30:34] == socket.inet_aton("192.168.50.3")
                 assert int.from_bytes(syn[36:38], "big") == 80
+
+    run(test())
+
+
+def accept(syn: bytes) -> bytes:
+    """Return the frame that answers a SYN; passt checks no checksums."""
+    head = syn[6:12] + mac(3) + syn[12:16] + (40).to_bytes(2) + syn[18:26] + syn[30:34] + syn[26:30]
+    ack = (int.from_bytes(syn[38:42]) + 1) % 2**32
+    return head + syn[36:38] + syn[34:36] + struct.pack(">IIHH4x", 1, ack, 0x5012, 65535)
+
+
+@needs_passt
+def test_passt_survives_a_repeated_segment_of_a_handshake() -> None:
+    """A node that has stood still repeats its answer. Debian 12's passt looped for ever."""
+
+    async def test() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = Published("127.0.0.1", free.getsockname()[1], 80)
+        async with (
+            switched(3) as (switch, wires),
+            uplinked(switch, uplink_of_node(3), [port]) as passt,
+        ):
+            with socket.create_connection((port.address, port.host_port), 5):
+                answer = accept(await receive(wires[3]))
+                passt.send_signal(signal.SIGSTOP)
+                wires[3].send(answer)
+                wires[3].send(answer)
+                while (await switch.stats())[Port(PortKind.UPLINK, 3)].frames_out < 2:
+                    pass
+                passt.send_signal(signal.SIGCONT)
+                for _ in range(2):  # passt may read the first question along with the segments
+                    wires[3].send(arp_request(mac(3), "192.168.50.254"))
+                    while (await receive(wires[3]))[12:14] != b"\x08\x06":
+                        pass
 
     run(test())
 
