@@ -53,7 +53,11 @@ def _listen(joins: socket.socket) -> set[int]:
 
 
 def _follow(counters: Counters, report: Report) -> None:
-    """Report the nodes that are heard, for as long as this node sends joins."""
+    """Report the nodes that are heard whenever this node sends joins; return when no node does.
+
+    A node that hears all others sends a join only once per token timeout. Those reports show that
+    the node does not hang, when another node sends joins and hears nothing.
+    """
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as joins:
         joins.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         joins.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
@@ -61,9 +65,10 @@ def _follow(counters: Counters, report: Report) -> None:
         while True:
             sent = counters.count_joins()
             heard = _listen(joins)
-            if counters.count_joins() == sent:
+            if counters.count_joins() != sent:
+                report(heard)
+            elif not heard:
                 return
-            report(heard)
 
 
 def watch(counters: Counters, report: Report) -> None:
