@@ -291,7 +291,9 @@ os._exit(0)
 def test_commands_start_while_their_parent_ends(trio: Cluster, prefix: str) -> None:
     script = f"for i in $(seq 30); do {prefix} onnode 2 sh -c 'echo ran; sleep 3' & done"
     assert bash(trio, 1, f"({script}) | timeout 60 cat") == "ran\n" * 30
-    wait_until(lambda: not bash(trio, 1, "pgrep -fx '.*echo ran; sleep 3'"), "their ends are noticed")
+    wait_until(
+        lambda: not bash(trio, 1, "pgrep -fx '.*echo ran; sleep 3'"), "their ends are noticed"
+    )
 
 
 def test_a_parent_goes_on_when_its_stand_in_is_killed(trio: Cluster) -> None:

@@ -8,6 +8,7 @@ import os
 import signal
 import subprocess
 import time
+from collections.abc import Iterator
 
 import pytest
 
@@ -45,39 +46,70 @@ def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
 
 # Each datagram goes to all these sockets, so the receiver is slower than the sender.
 RECEIVES = """
-import socket, subprocess, sys, time
-sockets = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(300)]
+import os, socket, subprocess, sys
+os.setuid(65534)
+sockets = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(1000)]
 for one in sockets:
     one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     one.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
     one.bind(("", 9999))
-flood = subprocess.Popen(["onnode", "2", "python3", "-c", sys.argv[1]])
-_, sender = sockets[0].recvfrom(10)
-for _ in range(50):
-    time.sleep(0.02)
-while flood.poll() is None:
-    sockets[0].sendto(b"enough", sender)
-    time.sleep(0.02)
-sys.exit(flood.returncode)
+subprocess.run(["onnode", "2", "python3", "-c", sys.argv[1]], cwd="/", check=True)
 """
 FLOODS = """
-import select, socket, sys, time
+import socket, time
 sender = socket.socket(type=socket.SOCK_DGRAM)
 sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
 sender.setsockopt(socket.SOL_UDP, 103, 10)  # UDP_SEGMENT: sixty datagrams for each call
-end = time.monotonic() + 40
-while not select.select([sender], [], [], 0)[0]:
-    if time.monotonic() > end:
-        sys.exit("the receiver has not run")
+end = time.monotonic() + 20
+while time.monotonic() < end:
     for _ in range(200):
         sender.sendto(bytes(600), ("192.168.50.255", 9999))
 """
 
 
-def test_a_process_runs_during_a_flood_of_packets(ssi: Ssi) -> None:
-    """The token is long: a flood that lasts can still crowd out corosync's packets."""
-    with started(ssi, 2, "--token", "20000") as cluster:
-        cluster.run(1, "python3", "-c", RECEIVES, FLOODS)
+def test_a_flood_of_packets_costs_no_node(trio: Cluster) -> None:
+    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    trio.run(3, "python3", "-c", RECEIVES, FLOODS)
+    for node in before:
+        trio.run(node, "sh", "-c", WRITE)
+    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+
+
+# Fills the receive buffers of many sockets, and keeps them until its input ends.
+HOARDS = """
+import os, socket, sys
+os.setuid(65534)
+sockets = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(200)]
+for one in sockets:
+    one.bind(("127.0.0.1", 0))
+    for _ in range(8):
+        one.sendto(bytes(30000), one.getsockname())
+print("full", flush=True)
+sys.stdin.read()
+"""
+
+
+@contextlib.contextmanager
+def hoarding(cluster: Cluster, node: int) -> Iterator[None]:
+    with cluster.start(node, "python3", "-c", HOARDS) as hoarder:
+        assert hoarder.stdout
+        assert hoarder.stdout.readline() == b"full\n"
+        yield
+
+
+def test_unread_datagrams_leave_room_for_the_ring(trio: Cluster) -> None:
+    with hoarding(trio, 3):
+        names, counts = trio.run(3, "grep", "^Udp:", "/proc/net/snmp").splitlines()
+    assert dict(zip(names.split(), counts.split(), strict=True))["MemErrors"] == "0"
+
+
+def test_a_node_that_only_sends_takes_no_other_node_along(trio: Cluster) -> None:
+    before = {node: state["pid"] for node, state in trio.nodes().items() if node != 3}
+    with hoarding(trio, 3):
+        run_in_ramdisk(trio, 3, "echo 1 1 1 >/proc/sys/net/ipv4/udp_mem")
+        wait_until(lambda: len(trio.nodes()) < 3, "a node is dead", timeout_s=120)
+    trio.run(1, "sh", "-c", WRITE)
+    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
 
 
 def test_a_user_cannot_take_the_token(trio: Cluster) -> None:

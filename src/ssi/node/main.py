@@ -22,6 +22,7 @@ from ssi.node.cluster.corosync import start_corosync
 
 RUN = "/run/ssi"
 MOST_DESCRIPTORS = 16384
+NO_LIMIT_PAGES = 1 << 40
 NICE = -15
 """ssid runs ahead of a node's busy processes: the processes of all nodes may wait for ssid."""
 
@@ -32,6 +33,8 @@ def start_network(settings: Settings) -> None:
     address6 = f"{node_address(settings.node, ipv6=True)}/{PREFIX_LENGTH6}"
     # No other node can have these addresses: skip duplicate address detection.
     write_bytes(f"/proc/sys/net/ipv6/conf/{settings.interface}/accept_dad", b"0")
+    # At this limit of all UDP sockets, which any user can reach, corosync would receive nothing.
+    write_bytes("/proc/sys/net/ipv4/udp_mem", b"%d %d %d" % (3 * (NO_LIMIT_PAGES,)))
     for argv in (
         ["hostname", node_name(settings.node)],
         ["ip", "addr", "replace", address, "broadcast", "+", "dev", settings.interface],
