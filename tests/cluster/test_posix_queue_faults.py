@@ -315,9 +315,9 @@ def test_who_uses_it_dies(shared: Cluster, name: str) -> None:
         third.begin("receive", using_it).wait_blocked()
         shared.crash(3)
         wait_until(lambda: shared.nodes()[1]["members"] == [1, 2], "its death is confirmed")
+        ours = two.do("open", name)  # the home's porter answers after it has heard of the death
         for text in ("a", "b"):
             one.do("send", kept, text)
-        ours = two.do("open", name)
         assert two.do("receive", ours)[1] == "a"
         shared.restore(1, 2, 3)
         shared.crash(1)

@@ -250,7 +250,7 @@ class Torment:
                 harming.join()
             said = settle(child, "some")
             self.moved += not done.returncode
-            if said == "ended -9":
+            if said in {"ended -9", "ended -5"}:  # SIGTRAP: CRIU was killed during a call inside
                 self.ended += 1
                 child = Child()
             elif said not in {f"node{node}" for node in NODES}:
