@@ -27,7 +27,7 @@ PROGRAMS = ("bridge", "curl", "ip", "ipmitool", "nft", "sbd", "wg")
 
 MODULES = (
     "crc32c_generic", "configfs", "dlm", "gfs2", "cuse", "wireguard", "vxlan", "nf_tables", "tun",
-    "dummy", "ip_vs", "ip_vs_wlc", "ip_vs_wrr", "unix_diag", "tcp_diag", "udp_diag",
+    "ip_vs", "ip_vs_wlc", "ip_vs_wrr", "unix_diag", "tcp_diag", "udp_diag",
     "i6300esb", "lpc_ich", "i2c_i801", "iTCO_wdt", "sp5100_tco", "wdat_wdt", "hpwdt",
 )  # fmt: skip
 """ssid must not wait for a module of the root. The last line has the usual watchdogs."""

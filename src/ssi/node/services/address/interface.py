@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Where the cluster's addresses are: on the director's interface, on a dummy of each other node.
+"""Where the cluster's addresses are: on the director's interface, on each other node's loopback.
 
 So each node accepts the packets that the director passes on, and only the director answers for the
-addresses.
+addresses. Programs such as Open MPI take an address on any other interface for the node's own.
 """
 
 from __future__ import annotations
@@ -15,10 +15,9 @@ from pathlib import Path
 from ssi.common import addresses
 from ssi.common.addresses import is_cluster_address, is_ipv6, node_address, pack
 from ssi.node.base.routes import Routes, Rule
-from ssi.node.userland.root import run
 
 SYSCTL = Path("/proc/sys/net/ipv4")
-DUMMY = "dummy0"
+LOOPBACK = "lo"
 
 TO_ADDRESS, FROM_ADDRESS = 500, 1010
 """Rules by their preference, and tables. ssid moves the kernel's own rule for local addresses
@@ -36,8 +35,8 @@ _ALL_NODES = "ff02::1"
 _HOPS = 255
 
 
-async def prepare(interface: str) -> None:
-    """Apply the settings common to all nodes and addresses; raises OSError, SsiError.
+def prepare(interface: str) -> None:
+    """Apply the settings common to all nodes and addresses; raises OSError.
 
     The settings may be in place already.
     """
@@ -56,7 +55,6 @@ async def prepare(interface: str) -> None:
     # With 16 connections for each bucket, the table first grows at thousands of connections.
     with contextlib.suppress(FileNotFoundError):  # an older kernel's table has one size
         (SYSCTL / "vs/conn_lfactor").write_text("4")
-    await run("ip", "link", "set", DUMMY, "up")
 
 
 def add_routes(interface: str, *, ipv6: bool) -> None:
@@ -77,7 +75,7 @@ def add_routes(interface: str, *, ipv6: bool) -> None:
 def find_places(interface: str) -> set[str]:
     """Return the cluster's addresses that this node has now; raises OSError."""
     with Routes() as line:
-        return {*filter(is_cluster_address, line.list_single(interface, DUMMY))}
+        return {*filter(is_cluster_address, line.list_single(interface, LOOPBACK))}
 
 
 class Place:
@@ -95,14 +93,14 @@ class Place:
     def receive(self) -> None:
         """Receive for the address from now on."""
         (SYSCTL / "vs/backup_only").write_text("0")
-        self._have(self._interface, DUMMY, here=True)
+        self._have(self._interface, LOOPBACK, here=True)
         self.announce()
 
     def leave(self) -> None:
         """Have another node receive."""
         # A node must not balance a connection that the director has passed on.
         (SYSCTL / "vs/backup_only").write_text("1")
-        self._have(DUMMY, self._interface, here=False)
+        self._have(LOOPBACK, self._interface, here=False)
 
     def give_up(self) -> None:
         """Remove the address from this node."""
@@ -110,7 +108,7 @@ class Place:
             for rule in self._rules:
                 line.delete_rule(rule)
             line.delete_route(self._address, TO_ADDRESS)
-            for device in DUMMY, self._interface:
+            for device in LOOPBACK, self._interface:
                 line.delete_address(self._address, device)
 
     def _have(self, device: str, other: str, *, here: bool) -> None:

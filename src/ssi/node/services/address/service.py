@@ -108,7 +108,7 @@ class ClusterAddress:
             return
         with contextlib.closing(ipvs), contextlib.closing(sockets):
             try:
-                await prepare(self._interface)
+                prepare(self._interface)
                 ipvs.accept_sync(self._interface)
                 # An earlier ssid may have served addresses that are no longer listed.
                 for address in find_places(self._interface):
