@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
 from support.marks import slowly
 
 
@@ -66,6 +66,24 @@ def test_a_node_leaves_in_order_although_a_process(duo: Cluster, script: str) ->
     with pinned(duo, script):
         assert duo.ssi.json("stop", str(duo.number), "2")["killed"] == []
     assert "Power down" in (duo.logs / "node2.console").read_text(errors="replace")
+
+
+RECEIVES = """
+print(flush=True)
+ctypes.CDLL(None).msgrcv({}, ctypes.create_string_buffer(16), 8, 0, 0)
+"""
+PORTER = "for p in /proc/[0-9]*; do ! grep -qsx porter $p/comm || kill -{} ${{p#/proc/}}; done"
+
+
+def test_a_node_leaves_in_order_although_the_home_of_a_queue_is_silent(duo: Cluster) -> None:
+    queue = duo.run(1, "ipcmk", "-Q").split()[-1]
+    with pinned(duo, RECEIVES.format(queue)):
+        run_in_ramdisk(duo, 1, PORTER.format("STOP"))
+        try:
+            stopped = duo.ssi.try_("stop", str(duo.number), "2", "-t", "120")
+        finally:
+            run_in_ramdisk(duo, 1, PORTER.format("CONT"))
+    assert stopped.status == 0, stopped
 
 
 def test_a_node_that_leaves_takes_no_more_processes(duo: Cluster) -> None:

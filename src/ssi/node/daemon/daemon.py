@@ -139,7 +139,7 @@ async def run(  # noqa: PLR0915 - only wiring
             # First: the script that ends a service needs /proc.
             await init.close()
             opening.cancel()
-            if await leave(host, how, disk) and settings.is_virtual:
+            if await leave(host, how, disk, space.listener) and settings.is_virtual:
                 power_off()  # a machine's warden first notifies the other machines
 
         for service in (

@@ -18,6 +18,7 @@ from ssi.node.base.waiting import wait_until
 from ssi.node.cluster import dlm
 from ssi.node.objects.ipc import device as segments
 from ssi.node.porter import program
+from ssi.node.process.listener import Listener
 from ssi.node.userland import root
 
 logger = logging.getLogger(__name__)
@@ -97,7 +98,7 @@ async def _give_up_root() -> bool:
             return False
 
 
-async def leave(host: HostLine, how: str, disk: root.Disk) -> bool:
+async def leave(host: HostLine, how: str, disk: root.Disk, listener: Listener) -> bool:
     """Leave the cluster in order; return whether that worked. The host has a deadline of its own.
 
     `how` is the whole cluster's action (state.init.How): for a reboot, the host switches the
@@ -108,6 +109,7 @@ async def leave(host: HostLine, how: str, disk: root.Disk) -> bool:
     await wait_until(lambda: not _has_pages(), timeout_s=PAGES_S)
     await end_userland()
     await wait_until(lambda: not _kill_porter(), timeout_s=STEP_S)
+    listener.end_calls()  # a killed process may wait for the porter's answer
     segments.remove_all()
     if not await _give_up_root():
         # Leaving the ring with a lockspace would have us fenced; the host's deadline decides.

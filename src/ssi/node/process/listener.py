@@ -108,6 +108,12 @@ class Listener:
         self._porter.give_listener(fd)
         self._listens.set()
 
+    def end_calls(self) -> None:
+        """Let the kernel fail all held calls, once the porter and the launcher have ended."""
+        for task in self._attended.values():
+            task.cancel()
+        self.close()
+
     def close(self) -> None:
         """Take no more calls."""
         if self._fd >= 0:
