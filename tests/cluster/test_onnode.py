@@ -344,7 +344,8 @@ def test_a_start_without_an_answer_is_not_called_a_failure(trio: Cluster) -> Non
 def test_who_waits_for_the_start_hears_signals(trio: Cluster) -> None:
     stopped = stop_daemon(trio, 2, 12)
     wait_until(lambda: not answers(trio, 2), "the daemon of node 2 is away")
-    script = "timeout 1 onnode 2 sleep 1000; echo $?"
+    # Without that option timeout also signals its group, and that call waits for node 2.
+    script = "timeout --foreground 1 onnode 2 sleep 1000; echo $?"
     assert bash(trio, 1, script) == "124\n"
     assert stopped.poll() is None
     stopped.wait()
