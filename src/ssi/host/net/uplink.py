@@ -21,6 +21,8 @@ from ssi.host.net.published import UDP, Published
 from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
 
 START_DEADLINE_S = 10
+PASST_BUFFER_BYTES = 8 << 20
+"""passt drops the frames that do not fit, and repeats them only after seconds."""
 
 
 class NoUplink(SsiError):
@@ -115,6 +117,7 @@ async def uplinked(
     for port in ports:
         _check_free(port)
     ours, theirs = socket.socketpair()
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, PASST_BUFFER_BYTES)
     with ours, tempfile.TemporaryFile() as log:
         with theirs:
             argv = passt_argv(passt, uplink, theirs.fileno(), ports)
