@@ -9,7 +9,7 @@ import pytest
 
 from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
-from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, wait_until
+from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, stop_daemon, wait_until
 from support.marks import slowly
 
 pytestmark = pytest.mark.reuses
@@ -157,3 +157,22 @@ def test_a_member_that_moves_to_another_members_node_gets_each_signal_once(trio)
             trio.try_run(1, "kill", "-9", pid)
             raise
         assert counter.stdout.read().decode() == sent
+
+
+STOPS_MEANWHILE = """
+import signal, subprocess, time
+with subprocess.Popen(["sleep", "1000"], process_group=0) as child:
+    move = subprocess.Popen(["migrate", "2", str(child.pid)], stderr=subprocess.STDOUT)
+    time.sleep(2)
+    child.send_signal(signal.SIGTTIN)
+    move.wait()
+    child.kill()
+"""
+
+
+def test_a_stop_for_the_terminal_after_the_inspection_is_named(trio):
+    stopped = stop_daemon(trio, 2, 9)
+    wait_until(lambda: not answers(trio, 2), "the daemon of node 2 is away")
+    said = trio.python(1, STOPS_MEANWHILE)
+    stopped.wait()
+    assert "waits for its turn at the terminal" in said

@@ -204,6 +204,14 @@ def opened(directory: Path) -> Iterator[tuple[list[int], list[int]]]:
         close_all([images, null])
 
 
+def explain_dump(directory: Path) -> CannotMove:
+    """Return the error of a dump that CRIU has given up."""
+    errors = read_errors(directory)
+    if "unsupported stop signal" in errors:
+        return Changed("the process has just stopped for its terminal", number=errno.EBUSY)
+    return CannotMove(errors)
+
+
 def read_errors(directory: Path) -> str:
     """Return the errors of CRIU's log in one line."""
     try:
