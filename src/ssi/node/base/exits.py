@@ -32,7 +32,8 @@ async def wait_status(pid: int) -> int:
         return 0
     with closing_fd(fd):
         await _wait_for(fd, select.EPOLLIN)
-        status = read_zombie(pid)
+        # X: the parent is reaping the process, and the pidfd does not have the status yet.
+        status = read_zombie(pid, states="ZX")
         return _read_info(fd) if status is None else status
 
 
@@ -53,11 +54,11 @@ async def _wait_for(fd: int, events: int) -> None:
         await wait_readable(epoll.fileno())
 
 
-def read_zombie(pid: int) -> int | None:
+def read_zombie(pid: int, *, states: str = "Z") -> int | None:
     """Return the wait status of a zombie; None for other processes."""
     with contextlib.suppress(OSError, IndexError):
         fields = read_stat(pid)
-        if fields[_STAT_STATE] == "Z":
+        if fields[_STAT_STATE] in states:
             return int(fields[_STAT_EXIT_CODE])
     return None
 
