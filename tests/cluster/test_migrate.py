@@ -29,6 +29,9 @@ for line in sys.stdin:
 print("end", flush=True)
 """
 
+SLEEPS_APART = "echo $(setsid sh -c 'echo $$; exec sleep 1000 >/dev/null 2>&1' </dev/null &)"
+"""Prints the PID only after setsid: a moved orphan leads a session, and setsid would fork."""
+
 
 @pytest.fixture(scope="module")
 def trio(ssi: Ssi) -> Iterator[Cluster]:
@@ -143,8 +146,7 @@ def test_a_deleted_file_moves_while_another_node_tries_to_free_it(trio: Cluster)
 
 def test_there_and_home_at_once(trio: Cluster) -> None:
     """CRIU's process there is not reaped yet, and must not keep the PID of a session's leader."""
-    script = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
-    pid = trio.run(1, "sh", "-c", script).strip()
+    pid = trio.run(1, "sh", "-c", SLEEPS_APART).strip()
     moves = " && ".join(f"migrate {node} {pid}" for node in (2, 1) * 4)
     assert trio.run(1, "sh", "-c", f"{moves} && where_pid {pid}") == "1\n"
     trio.run(2, "kill", pid)
@@ -296,8 +298,7 @@ LOOK = "while [ -e /root/looking ]; do /bin/true; ls -l /proc >/dev/null; ps -ef
 def test_everybody_looks_at_proc_meanwhile(trio: Cluster) -> None:
     """The daemon that is asked reports the processes that have just ended, started or moved."""
     trio.run(1, "touch", "/root/looking")
-    script = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
-    pid = trio.run(1, "sh", "-c", script).strip()
+    pid = trio.run(1, "sh", "-c", SLEEPS_APART).strip()
     call = f"import subprocess; subprocess.run({LOOK!r}, shell=True, check=True)"
     lookers = [trio.start_python(node, call) for node in (1, 1, 2, 2, 3)]
     for node in (2, 3, 1) * 3:
@@ -435,8 +436,7 @@ def test_a_socket_that_leads_to_another_node_keeps_only_its_own_process(trio: Cl
             assert client.say("connected") == "connected /root/streams"
             assert server.say("connected") == "connected /root/client"
             for node in (1, 2):
-                script = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
-                pid = trio.run(node, "sh", "-c", script).strip()
+                pid = trio.run(node, "sh", "-c", SLEEPS_APART).strip()
                 trio.run(node, "migrate", "3", pid)
                 trio.run(3, "kill", pid)
             refused = trio.try_run(3, "migrate", "3", client.pid)
