@@ -12,7 +12,13 @@
  *   "orf_token_rtr: Assertion `range < QUEUE_RTR_ITEMS_SIZE_MAX' failed".
  *
  * So corosync gets no packet that would end a ring during the ring's first rotations. Joiners
- * repeat their packets. The structures are the beginnings of those in exec/totemsrp.c.
+ * repeat their packets.
+ *
+ * A corosync without a ring accepts neither ssid's connection nor a leave, and so would wait for
+ * ever for a dead node that the others' joins name. So corosync gets no packet of another node
+ * until its first ring is idle.
+ *
+ * The structures are the beginnings of those in exec/totemsrp.c.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -50,8 +56,11 @@ struct packet {
 
 /* The newest ring, its last token, and the rotations for which the ring is still protected. */
 static struct ring ring;
-static uint32_t hop;
+static uint32_t hop, last_message;
 static int rotations;
+
+static uint32_t own_node;
+static bool is_alone = true;
 
 /* Copies the beginning of a message; returns whether that is a packet of the ring's protocol. */
 static bool parse(const struct msghdr *message, ssize_t size, struct packet *packet)
@@ -77,9 +86,13 @@ static void count_rotation(const struct packet *packet)
 	} else if (packet->token.ring.number < ring.number) {
 		return;
 	} else if (rotations && packet->token.hop != hop) {
-		rotations = packet->token.recovers ? ROTATIONS : rotations - 1;
+		const bool starts = is_alone && packet->token.message != last_message;
+
+		rotations = packet->token.recovers || starts ? ROTATIONS : rotations - 1;
+		is_alone = is_alone && rotations;
 	}
 	hop = packet->token.hop;
+	last_message = packet->token.message;
 }
 
 static bool ends_ring(const struct packet *packet)
@@ -91,16 +104,21 @@ static bool ends_ring(const struct packet *packet)
 	return packet->type == MERGE || (packet->type == JOIN && packet->sender);
 }
 
+static bool is_hidden(const struct packet *packet)
+{
+	if (is_alone && (!packet->sender || packet->sender != own_node))
+		return true;
+	if (packet->type == TOKEN)
+		count_rotation(packet);
+	return rotations && ends_ring(packet);
+}
+
 ssize_t recvmsg(int fd, struct msghdr *message, int flags)
 {
 	const ssize_t size = syscall(SYS_recvmsg, fd, message, flags);
 	struct packet packet;
 
-	if (!parse(message, size, &packet))
-		return size;
-	if (packet.type == TOKEN)
-		count_rotation(&packet);
-	if (!rotations || !ends_ring(&packet))
+	if (!parse(message, size, &packet) || !is_hidden(&packet))
 		return size;
 	errno = EAGAIN;
 	return -1;
@@ -112,7 +130,9 @@ ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
 	const ssize_t size = syscall(SYS_sendmsg, fd, message, flags);
 	struct packet packet;
 
-	if (parse(message, size, &packet) && packet.type == JOIN)
+	if (parse(message, size, &packet) && packet.type == JOIN) {
+		own_node = packet.sender;
 		rotations = 0;
+	}
 	return size;
 }

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssi.common import totem
 from ssi.common.addresses import MULTICAST
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, stop_corosync, wait_until
 from support.journal import check_records, start_writers, wait_for_records
@@ -42,6 +43,50 @@ def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
     assert check_records(trio, writers, reader=3) == []
     assert {node: state["pid"] for node, state in trio.nodes().items()} == before
     trio.run(3, "rm", "/root/journal")
+
+
+# Repeats a leave, and node 1's join, until node 4's corosync has sent some joins.
+REPEATS_JOINS = """
+import select, socket, struct, sys
+group, leave = (sys.argv[1], 905), bytes.fromhex(sys.argv[2])
+joins = socket.socket(type=socket.SOCK_DGRAM)
+joins.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+joins.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton("192.168.50.1"))
+joins.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 0)
+joins.bind(group)
+join = struct.pack("<HBBxIIIIIQ6I", 0xC070, 3, 3, 1, 0, 1, 4, 2, 0, 1, 2, 3, 9, 3, 9)
+print("ready", flush=True)
+count = 0
+while count < 5:
+    joins.sendto(leave, ("192.168.50.1", 905))
+    joins.sendto(join, group)
+    if select.select([joins], [], [], 0.02)[0]:
+        packet, (sender, _) = joins.recvfrom(2000)
+        count += sender == "192.168.50.4" and packet[3] == 3
+print("heard", flush=True)
+"""
+
+
+def test_a_node_joins_while_the_others_give_up_a_dead_node(trio: Cluster) -> None:
+    """Node 4 starts its corosync amid joins that name node 3 as failed."""
+    trio.crash(3)
+    wait_until(lambda: trio.sees_all(1, 2), "node3 has left the ring")
+    group = trio.nodes()[2]["pid"]
+    # The host knows nothing of node 9, as a new warden knows nothing of earlier deaths.
+    leave = totem.render_leave(1, 0, [9]).hex()
+    with trio.start(1, "python3", "-c", REPEATS_JOINS, MULTICAST, leave) as repeater:
+        assert repeater.stdout.readline() == b"ready\n"
+        os.killpg(group, signal.SIGSTOP)
+        try:
+            adding = trio.ssi.person.start(["ssi", "add", str(trio.number), "4"])
+            assert repeater.stdout.readline() == b"heard\n"
+        finally:
+            os.killpg(group, signal.SIGCONT)
+    assert adding.wait() == 0
+    trio.run(4, "sh", "-c", WRITE)
+    for node in (1, 2, 4):
+        timeouts = "corosync-cmapctl -m stats -g stats.srp.consensus_timeouts"
+        assert run_in_ramdisk(trio, node, timeouts).out.split()[-1] == "0"
 
 
 # Each datagram goes to all these sockets, so the receiver is slower than the sender.

@@ -39,6 +39,13 @@ def find_joiner(packet: bytes) -> int | None:
     return int(_JOIN.unpack_from(packet)[1])
 
 
+def list_failed(join: bytes) -> list[int]:
+    """Return the nodes that the sender of a join has given up."""
+    known, failed = _JOIN.unpack_from(join)[4:6]
+    nodes = join[_JOIN.size + 4 * known :][: 4 * failed]
+    return [int.from_bytes(nodes[at : at + 4], "little") for at in range(0, len(nodes), 4)]
+
+
 def render_leave(receiver: int, ring: int, gone: Collection[int]) -> bytes:
     """Return the packet after which the corosync of `receiver` forms a ring without `gone`.
 

@@ -61,7 +61,7 @@ class Members:
                 await retry(quorum.track)
         except TimeoutError as error:
             raise TimedOut(
-                f"node{self._node}: corosync did not start", hint="see its corosync.log"
+                f"corosync did not answer within {timeout_s:.0f} s", hint="see its corosync.log"
             ) from error
         self._watch_silence(counters)
         asyncio.get_running_loop().add_reader(quorum.fileno(), self._dispatch, quorum)
@@ -71,10 +71,19 @@ class Members:
     def _watch_silence(self, counters: silence.Counters) -> None:
         loop = asyncio.get_running_loop()
 
-        def report(heard: set[int]) -> None:
-            loop.call_soon_threadsafe(lambda: self._host.send(Heard(sorted(heard))))
+        def report(heard: set[int], failed: set[int]) -> None:
+            loop.call_soon_threadsafe(self._on_joins, heard, failed)
 
         threading.Thread(target=silence.watch, args=(counters, report), daemon=True).start()
+
+    def _on_joins(self, heard: set[int], failed: set[int]) -> None:
+        """Report to the host, and give up the silent strangers that other nodes have given up.
+
+        corosync learns of such a node from another ring's join, but not that the node has failed.
+        """
+        self._host.send(Heard(sorted(heard)))
+        if self.view and (gone := failed - heard - {self._node, *self.view.members}):
+            silence.send_leave(self._node, 0, gone)
 
     def _lose(self) -> None:
         asyncio.get_running_loop().remove_reader(self._corosync_fd)

@@ -13,10 +13,10 @@ import ctypes
 import select
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from ssi.common import totem
-from ssi.common.addresses import MULTICAST
+from ssi.common.addresses import MULTICAST, node_address
 from ssi.common.silence import LISTEN_S
 from ssi.node.cluster.quorum import Connection, CorosyncError
 
@@ -25,8 +25,10 @@ CMAP_MAP_STATS = 1
 SO_RCVBUFFORCE = 33
 BUFFER_BYTES = 2 << 20
 """Each join is charged with a whole frame's buffer, so the default holds only a few joins."""
+JOIN_BYTES = 2048
 
-Report = Callable[[set[int]], object]
+Report = Callable[[set[int], set[int]], object]
+"""Called with the nodes that are heard, and the nodes that those have given up."""
 
 
 class Counters(Connection):
@@ -43,13 +45,21 @@ class Counters(Connection):
         return count.value
 
 
-def _listen(joins: socket.socket) -> set[int]:
-    """Return the senders of the joins that come within LISTEN_S."""
-    heard = set()
+def send_leave(node: int, ring: int, gone: Collection[int]) -> None:
+    """Have this node's corosync form a ring without `gone`. The leave may be lost."""
+    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as sender:
+        leave = totem.render_leave(node, ring, gone)
+        sender.sendto(leave, socket.MSG_DONTWAIT, (node_address(node), totem.PORT))
+
+
+def _listen(joins: socket.socket) -> dict[int, bytes]:
+    """Return each sender's last join within LISTEN_S."""
+    heard = {}
     end = time.monotonic() + LISTEN_S
     while (left_s := end - time.monotonic()) > 0 and select.select([joins], [], [], left_s)[0]:
-        heard.add(totem.find_joiner(joins.recv(64)))
-    return {node for node in heard if node}
+        if sender := totem.find_joiner(packet := joins.recv(JOIN_BYTES)):
+            heard[sender] = packet
+    return heard
 
 
 def _follow(counters: Counters, report: Report) -> None:
@@ -66,7 +76,8 @@ def _follow(counters: Counters, report: Report) -> None:
             sent = counters.count_joins()
             heard = _listen(joins)
             if counters.count_joins() != sent:
-                report(heard)
+                failed = {node for join in heard.values() for node in totem.list_failed(join)}
+                report(set(heard), failed)
             elif not heard:
                 return
 

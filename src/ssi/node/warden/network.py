@@ -3,14 +3,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
-import socket
-from collections.abc import Collection
 from pathlib import Path
 
-from ssi.common import totem
-from ssi.common.addresses import MULTICAST, NETWORK, NETWORK6, node_address, node_mac
+from ssi.common.addresses import MULTICAST, NETWORK, NETWORK6, node_mac
 from ssi.common.calling import call
 from ssi.common.errors import SsiError
 from ssi.common.machine import Machine, Outside, derive_key
@@ -105,13 +101,6 @@ def add_peer(node: int) -> None:
     """Send broadcasts and multicasts to `node`, too."""
     everybody = "00:00:00:00:00:00"
     call("bridge", "fdb", "append", everybody, "dev", INTERFACE, "dst", tunnel_address(node))
-
-
-def send_leave(node: int, ring: int, gone: Collection[int]) -> None:
-    """Have this machine's corosync form a ring without `gone`. The leave may be lost."""
-    with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as sender:
-        leave = totem.render_leave(node, ring, gone)
-        sender.sendto(leave, socket.MSG_DONTWAIT, (node_address(node), totem.PORT))
 
 
 def open_outside(outside: Outside) -> None:

@@ -34,12 +34,12 @@ from ssi.common.machine import Machine, derive_key
 from ssi.common.nodes import fold_nodes
 from ssi.common.tagged import Dispatcher
 from ssi.node.cluster.dlm import has_lockspace
+from ssi.node.cluster.silence import send_leave
 from ssi.node.warden import agents
 from ssi.node.warden.council import Council, Death, Rank, Report
 from ssi.node.warden.fencing import Fencing
 from ssi.node.warden.gossip import Gossip
 from ssi.node.warden.lease import Lease
-from ssi.node.warden.network import send_leave
 from ssi.node.warden.patience import Patience
 
 logger = logging.getLogger(__name__)
