@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Iterator
 
 import pytest
@@ -73,6 +75,18 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
     assert duo.run(2, "cluster") == "1-2\n"
     with attached(duo, 2) as terminal:
         terminal.log_in()
+
+
+def test_a_node_that_fails_at_a_reboot_takes_no_other_node_along(duo: Cluster) -> None:
+    before = duo.nodes()[2]["pid"]
+    duo.try_run(1, "reboot")
+    wait_until(
+        lambda: duo.nodes().get(2, {}).get("pid", before) != before, "node2 boots", timeout_s=DOWN_S
+    )
+    os.killpg(duo.nodes()[2]["pid"], signal.SIGKILL)
+    wait_until(lambda: [row["state"] for row in duo.nodes().values()] == ["ready"], "node1 is up")
+    assert duo.run(1, "cluster") == "1\n"
+    assert "node2 was lost" in duo.try_run(2, "true").err
 
 
 @pytest.mark.slow

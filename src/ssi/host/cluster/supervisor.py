@@ -148,24 +148,24 @@ class Supervisor:
 
     # -- nodes ---------------------------------------------------------------------------------
 
-    async def start(self, nodes: Iterable[int], report: Report) -> None:
+    async def start(self, nodes: Iterable[int], report: Report, *, beside: int = 0) -> None:
         """Start `nodes` that are not up; return when all are ready. On failure none is left.
 
-        Raises NodeLost or TimedOut.
+        `beside` counts other nodes that boot at the same time. Raises NodeLost or TimedOut.
         """
         wanted = sorted(set(nodes) - self.members.keys())
         self._reports.append(report)
         try:
             for first in range(0, len(wanted), BATCH):
-                await self._start_batch(wanted[first : first + BATCH])
+                await self._start_batch(wanted[first : first + BATCH], beside)
         except BaseException:
             await self.crash(wanted)
             raise
         finally:
             self._reports.remove(report)
 
-    async def _start_batch(self, nodes: list[int]) -> None:
-        timeout_s = BOOT_S + BOOT_EACH_S * (len(self.members) + len(nodes))
+    async def _start_batch(self, nodes: list[int], beside: int) -> None:
+        timeout_s = BOOT_S + BOOT_EACH_S * (len(self.members) + len(nodes) + beside)
         # Wait for all boots, or a failed boot would leave another node half started.
         booted = await asyncio.gather(
             *(self._boot(node, timeout_s) for node in nodes), return_exceptions=True
@@ -366,14 +366,20 @@ class Supervisor:
     async def _reboot(self, nodes: list[int]) -> None:
         logger.info("reboot: starting node %s", fold_nodes(nodes))
         self._deaths.clear()
-        try:
-            await self.start(nodes, lambda *_: None)
-        except SsiError as error:
-            logger.exception("reboot")
-            if not self.members:
-                self.on_end()
-            for node in set(nodes) - self.members.keys():
+        turns = asyncio.Semaphore(BATCH)
+
+        async def start_alone(node: int) -> None:
+            """A node that fails takes no other node along."""
+            try:
+                async with turns:
+                    if not self._stopping:
+                        await self.start([node], lambda *_: None, beside=len(nodes) - 1)
+            except SsiError as error:
                 self._note_loss(node, f"the node did not come up again: {error}")
+
+        await asyncio.gather(*map(start_alone, nodes))
+        if not self.members:
+            self.on_end()
 
     async def crash(self, nodes: Collection[int], why: str = "") -> None:
         """Kill `nodes`, as a power failure would; return when they are gone.
