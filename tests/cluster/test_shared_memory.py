@@ -44,6 +44,37 @@ def test_one_directory(trio: Cluster) -> None:
     assert trio.try_run(1, "cat", "/dev/shm/one").status == 1
 
 
+# Prints how many of its reads the mapping lacked. The last page counts the other node's writes.
+READS_DIRECTLY = """
+import mmap, os
+size, wrong, turn = 4 << 20, 0, 0
+memory = mmap.mmap(os.open("/dev/shm/buffer", os.O_RDWR), 0)
+with open("/dev/shm/source", "wb") as file:
+    file.write(b"a" * size + b"b" * size)
+source = os.open("/dev/shm/source", os.O_RDONLY | os.O_DIRECT)
+while memory[-1] < 100:
+    turn = 1 - turn
+    assert os.preadv(source, [memoryview(memory)[:size]], turn * size) == size
+    wrong += memory[:size] != b"ab"[turn:turn + 1] * size
+    memory[-2] = 1
+print(wrong)
+"""
+DISTURBS = """
+import mmap, os, time
+memory = mmap.mmap(os.open("/dev/shm/buffer", os.O_RDWR), 0)
+while memory[-1] < 100:
+    memory[-1] += memory[-2]
+    time.sleep(0.03)
+"""
+
+
+def test_a_direct_read_into_shared_memory_is_not_lost(trio: Cluster) -> None:
+    trio.run(1, "truncate", "-s", "5M", "/dev/shm/buffer")
+    disturber = trio.start_python(2, DISTURBS)
+    assert trio.python(1, READS_DIRECTLY) == "0\n"
+    assert disturber.wait() == 0
+
+
 def test_python_shares_memory(trio: Cluster) -> None:
     make = (
         "from multiprocessing import shared_memory, resource_tracker as t;"

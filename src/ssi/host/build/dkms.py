@@ -43,7 +43,7 @@ SCRIPTS = {
 
 
 def _list_fixes() -> list[Path]:
-    wanted = "/upstream/(gfs2|dlm)-|/gfs2-(shm-device|sync-unlink)"
+    wanted = "/upstream/(gfs2|dlm)-|/gfs2-(shm-device|sync-unlink|pinned-pages)"
     fixes = [one for one in read_patches() if re.search(wanted, str(one))]
     return [*fixes, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
 
