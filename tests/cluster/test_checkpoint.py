@@ -10,11 +10,12 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from support.programs import render_sleep
 from support.terminal import PASSWORD, Terminal, attached
 
 PROMPT = r"root@node1:[^ ]*# "
 PROGRAM = "/srv/counts.py"
-SLEEP = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
+SLEEP = render_sleep()
 
 # Says where it runs, then answers each line with its length and where it is by then.
 ECHO = """\
@@ -261,7 +262,6 @@ def test_a_taken_pid(trio: Cluster) -> None:
         1, "sh", "-c", f"echo {before} >/run/ssi/proc/sys/kernel/ns_last_pid; {SLEEP}"
     ).strip()
     assert other == counting.pid
-    wait_until(lambda: trio.run(1, "cat", f"/proc/{other}/comm") == "sleep\n", "sleep runs")
     for node in (1, 2):
         refused = trio.try_run(node, "restart", "/srv/taken")
         assert refused.status == 1

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
+from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses
 
@@ -369,7 +370,7 @@ def test_a_descriptor_of_a_process_that_runs_elsewhere_still(trio: Cluster) -> N
 
 
 def test_a_descriptor_of_a_process_that_has_moved_here(trio: Cluster) -> None:
-    pid = int(trio.run(1, "sh", "-c", "setsid sleep 1000 </dev/null >/dev/null 2>&1 & echo $!"))
+    pid = int(trio.run(1, "sh", "-c", render_sleep()))
     holder = Holder(trio, 2, pid)
     trio.run(1, "migrate", "2", str(pid))
     assert holder.send(signal.SIGTERM) == "None\n"

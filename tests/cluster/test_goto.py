@@ -9,10 +9,11 @@ from collections.abc import Iterator
 import pytest
 
 from support.clusters import Cluster, Result, kill_daemon, wait_until
+from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses
 
-SLEEP = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
+SLEEP = render_sleep()
 ALICE, BOB = 1001, 1002
 
 # Moves itself, by threads too; each line gives a move's result and the current node.
@@ -124,10 +125,9 @@ def test_what_is_refused(trio: Cluster, sleeper: str) -> None:
 
 
 def test_who_owns_it_may(trio: Cluster) -> None:
-    start = f"setsid setpriv --reuid {ALICE} --clear-groups {SLEEP.removeprefix('setsid ')}"
+    start = render_sleep(through=f"setpriv --reuid {ALICE} --clear-groups")
     pid = trio.run(1, "sh", "-c", start).strip()
     path = f"/proc/{pid}/goto"
-    wait_until(lambda: str(ALICE) in trio.run(1, "ps", "-o", "uid=", "-p", pid), "it is hers")
     assert trio.python(3, WRITES, str(BOB), path, "2") == "Operation not permitted\n"
     assert trio.python(3, WRITES, str(ALICE), path, "2") == "written\n"
     assert is_at(trio, pid, 2)

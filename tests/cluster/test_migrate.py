@@ -14,7 +14,7 @@ from ssi.host.paths import TOP
 from ssi.node.migration.criu import criu
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
 from support.marks import slowly
-from support.programs import install
+from support.programs import install, render_sleep
 from support.terminal import PASSWORD, Terminal, attached
 from support.worker import working
 
@@ -28,9 +28,6 @@ for line in sys.stdin:
     print(len(line) - 1, os.uname().nodename, flush=True)
 print("end", flush=True)
 """
-
-SLEEPS_APART = "echo $(setsid sh -c 'echo $$; exec sleep 1000 >/dev/null 2>&1' </dev/null &)"
-"""Prints the PID only after setsid: a moved orphan leads a session, and setsid would fork."""
 
 
 @pytest.fixture(scope="module")
@@ -146,7 +143,7 @@ def test_a_deleted_file_moves_while_another_node_tries_to_free_it(trio: Cluster)
 
 def test_there_and_home_at_once(trio: Cluster) -> None:
     """CRIU's process there is not reaped yet, and must not keep the PID of a session's leader."""
-    pid = trio.run(1, "sh", "-c", SLEEPS_APART).strip()
+    pid = trio.run(1, "sh", "-c", render_sleep()).strip()
     moves = " && ".join(f"migrate {node} {pid}" for node in (2, 1) * 4)
     assert trio.run(1, "sh", "-c", f"{moves} && where_pid {pid}") == "1\n"
     trio.run(2, "kill", pid)
@@ -162,7 +159,7 @@ def test_criu_is_loaded_without_what_it_does_not_use(trio: Cluster) -> None:
 
 
 def test_who_may_get_no_privileges_does_not_come_home(trio: Cluster) -> None:
-    script = "setsid setpriv --no-new-privs sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
+    script = render_sleep(through="setpriv --no-new-privs")
     pid = trio.run(1, "sh", "-c", script).strip()
     trio.run(3, "migrate", "2", pid)
     refused = trio.try_run(3, "migrate", "1", pid)
@@ -298,7 +295,7 @@ LOOK = "while [ -e /root/looking ]; do /bin/true; ls -l /proc >/dev/null; ps -ef
 def test_everybody_looks_at_proc_meanwhile(trio: Cluster) -> None:
     """The daemon that is asked reports the processes that have just ended, started or moved."""
     trio.run(1, "touch", "/root/looking")
-    pid = trio.run(1, "sh", "-c", SLEEPS_APART).strip()
+    pid = trio.run(1, "sh", "-c", render_sleep()).strip()
     call = f"import subprocess; subprocess.run({LOOK!r}, shell=True, check=True)"
     lookers = [trio.start_python(node, call) for node in (1, 1, 2, 2, 3)]
     for node in (2, 3, 1) * 3:
@@ -436,7 +433,7 @@ def test_a_socket_that_leads_to_another_node_keeps_only_its_own_process(trio: Cl
             assert client.say("connected") == "connected /root/streams"
             assert server.say("connected") == "connected /root/client"
             for node in (1, 2):
-                pid = trio.run(node, "sh", "-c", SLEEPS_APART).strip()
+                pid = trio.run(node, "sh", "-c", render_sleep()).strip()
                 trio.run(node, "migrate", "3", pid)
                 trio.run(3, "kill", pid)
             refused = trio.try_run(3, "migrate", "3", client.pid)

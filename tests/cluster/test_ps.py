@@ -6,8 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from support.clusters import Cluster, Result, kill_daemon, wait_until
-
-SLEEP = "setsid sleep {0} >/dev/null 2>&1 </dev/null & echo $!"
+from support.programs import render_sleep
 
 
 def table(cluster: Cluster) -> dict[int, dict[str, Any]]:
@@ -23,8 +22,8 @@ def kill(cluster: Cluster, *words: str) -> Result:
 
 
 def test_processes_of_all_nodes_and_each_once(trio: Cluster) -> None:
-    pids = [int(trio.run(node, "sh", "-c", SLEEP.format(1000 + node))) for node in (1, 2, 3)]
-    script = "setsid onnode 3 nice -n 5 sleep 1004 >/dev/null 2>&1 </dev/null & echo $!"
+    pids = [int(trio.run(node, "sh", "-c", render_sleep(1000 + node))) for node in (1, 2, 3)]
+    script = render_sleep(1004, through="onnode 3 nice -n 5")
     pids.append(int(trio.run(1, "sh", "-c", script)))
     wait_until(lambda: trio.run(1, "where_pid", str(pids[3])) == "3\n", "it runs there")
     rows = table(trio)
@@ -69,7 +68,7 @@ def test_what_nodes_have_for_themselves_is_not_shown(trio: Cluster) -> None:
 
 
 def test_kill_says_what_kill_says(trio: Cluster) -> None:
-    pid = trio.run(3, "sh", "-c", SLEEP.format(1000)).strip()
+    pid = trio.run(3, "sh", "-c", render_sleep(1000)).strip()
     gone = str((2 << 15) + 32000)
     assert kill(trio, "-s", "0", pid).status == 0
     assert kill(trio, "-s", "STOP", pid).status == 0

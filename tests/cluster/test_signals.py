@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from support.clusters import Cluster, answers, kill_daemon, stop_daemon, wait_until
+from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses
 
@@ -183,8 +184,7 @@ def test_a_group_elsewhere(trio: Cluster) -> None:
 @pytest.mark.parametrize("shell", ["bash", "sh"])
 def test_commands_of_everyday(trio: Cluster, shell: str) -> None:
     for command in ("kill", "/bin/kill"):
-        script = "setsid sleep 1000 >/dev/null 2>&1 </dev/null & echo $!"
-        pid = trio.run(3, "sh", "-c", script).strip()
+        pid = trio.run(3, "sh", "-c", render_sleep()).strip()
         trio.run(1, shell, "-c", f"{command} -STOP {pid} && {command} -CONT {pid}")
         trio.run(2, shell, "-c", f"{command} {pid}")
         wait_until(lambda pid=pid: trio.try_run(1, "kill", "-0", pid).status,  # type: ignore[misc]

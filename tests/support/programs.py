@@ -18,3 +18,9 @@ def install(cluster: Cluster, name: str, directory: Path) -> str:
     script = 'cat >"$0" && chmod 755 "$0"'
     cluster.run(1, "sh", "-c", script, path, given=program.read_bytes())
     return path
+
+
+def render_sleep(seconds: int = 1000, through: str = "") -> str:
+    """Return a script that detaches `sleep`, and prints its PID when `through` has started it."""
+    start = f"setsid {through} sleep {seconds} >/dev/null 2>&1 </dev/null &"
+    return f"{start} until grep -qsx sleep /proc/$!/comm; do kill -0 $! || exit; done; echo $!"
