@@ -135,10 +135,12 @@ async def uplinked(
             await switch.attach_stream(uplink.port, ours)
             yield process
         finally:
-            await _end(process)
-            # Detach, so that the switch reports no close event after the caller has left the block.
-            with contextlib.suppress(SwitchLost):
-                await switch.detach_stream(uplink.port)
+            try:
+                # Detach first, or the switch would report passt's end as a loss.
+                with contextlib.suppress(SwitchLost):
+                    await switch.detach_stream(uplink.port)
+            finally:
+                await _end(process)
 
 
 def _check_free(port: Published) -> None:

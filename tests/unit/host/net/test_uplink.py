@@ -126,6 +126,18 @@ def test_a_port_in_use_is_one_clear_line() -> None:
 
 
 @needs_passt
+def test_an_orderly_end_of_passt_is_no_event() -> None:
+    async def test() -> None:
+        async with switched(1, 2) as (switch, _), uplinked(switch, uplink_of_node(2)) as second:
+            async with uplinked(switch, uplink_of_node(1)):
+                closed = asyncio.ensure_future(switch.wait_closed())
+            second.kill()
+            assert await closed == Port(PortKind.UPLINK, 2)
+
+    run(test())
+
+
+@needs_passt
 def test_the_death_of_passt_is_an_event_and_the_node_goes_on() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires), uplinked(switch, uplink_of_node(1)):
