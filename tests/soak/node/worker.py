@@ -8,6 +8,7 @@ import errno
 import itertools
 import os
 import random
+import re
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -15,6 +16,12 @@ from collections.abc import Callable, Sequence
 from soak.history import BEGUN, FAILED, NODES, OK, REFUSED, WRONG, Operation
 
 _libc = ctypes.CDLL(None, use_errno=True)
+
+LIMITS = re.compile(
+    "there is no process|is being moved already|others of its session are on"
+    "|has not accepted [0-9]+ connections"
+)
+"""The refusals of `migrate` that need no fault. Any other refusal fails its operation."""
 
 
 class Failed(Exception):
@@ -56,14 +63,19 @@ class Worker:
         self._numbers = itertools.count()
         self._began = self.stepped = time.time()
         self._steps: list[str] = []
+        self._odd_refusals: list[str] = []
 
     def perform(self, operation: Callable[[Worker], Sequence[object] | None]) -> bool:
         """Perform and log an operation, which returns its values; tell whether no step failed."""
         self._began, self._steps, self.nodes = time.time(), [], NODES
+        self._odd_refusals = []
         try:
-            self.log(OK, values=operation(self) or ())
+            values = operation(self) or ()
+            # Only now: the operation has checked that the refused process is unharmed.
+            expect(self._odd_refusals, [])
+            self.log(OK, values=values)
         except Refused as error:
-            self.log(REFUSED, str(error))
+            self.log(FAILED if self._odd_refusals else REFUSED, str(error))
         except (Failed, Wrong, OSError) as error:
             outcome = WRONG if isinstance(error, Wrong) else FAILED
             self.log(outcome, f"{error!r} after: {'; '.join(self._steps)}")
@@ -118,5 +130,6 @@ class Worker:
         if done.returncode and (done.returncode != 1 or not done.stderr):
             raise Failed(f"status {done.returncode}: {done.stderr}")
         reason = done.stderr.strip() if done.returncode else ""
+        self._odd_refusals += [line for line in reason.splitlines() if not LIMITS.search(line)]
         self.step(reason or "moved")
         return reason
