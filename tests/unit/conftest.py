@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-EACH_S = 60
-"""Some tests wait half of that on purpose; a test that waits longer hangs."""
+EACH_S = 180
+"""Some tests wait 30 s on purpose, and a busy host needs minutes to compile all programs."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
