@@ -10,7 +10,7 @@ import pytest
 
 from support.clusters import Cluster, wait_until
 from support.fifos import Refused
-from support.ipc import CREAT, EXCL, NOWAIT, QUEUE, SEMAPHORES, using
+from support.ipc import CREAT, EXCL, NOWAIT, QUEUE, SEMAPHORES, UNDO, using
 
 pytestmark = pytest.mark.reuses
 
@@ -339,3 +339,16 @@ def test_who_has_something_to_give_back_stays(trio: Cluster, key: int) -> None:
             holder.wait()
         wait_until(lambda: home.do("semctl", given, 0, GETVAL) == 2, "both have given back")
         home.do("rmid", SEMAPHORES, given)
+
+
+@pytest.mark.parametrize("change", [0, -1])
+def test_only_its_own_adjustments_keep_a_process(trio: Cluster, key: int, change: int) -> None:
+    """With a change, the two processes' adjustments add up to zero."""
+    with using(trio, 1, 1) as [holder, other]:
+        semaphores = holder.do("semget", key, 1)
+        holder.do("semop", semaphores, [[0, 1, UNDO]])
+        if change:
+            other.do("semop", semaphores, [[0, change, UNDO]])
+        reasons = [trio.run(1, "cat", f"/proc/{p.do('getpid')}/cantmove") for p in (holder, other)]
+        holder.do("rmid", SEMAPHORES, semaphores)
+    assert ["SEM_UNDO" in text for text in reasons] == [True, bool(change)]

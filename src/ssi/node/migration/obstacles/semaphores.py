@@ -8,6 +8,7 @@ import ctypes
 from collections.abc import Iterator
 from pathlib import Path
 
+from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import read_text
 from ssi.node.objects.ipc.undoers import DIRECTORY as UNDOERS
 from ssi.node.process.descriptors import compare
@@ -25,8 +26,8 @@ def find_obstacles(pid: int) -> Iterator[str]:
     """Yield the obstacles among the semaphores of a local process."""
     if (UNDOERS / str(pid)).exists():
         yield "the process has semaphores of another node to give back at exit (SEM_UNDO)"
-    elif _has_list(pid) and any(map(_is_owed, _list_sets())):
-        yield "the process may have semaphores to give back at exit (SEM_UNDO)"
+    elif _has_list(pid) and any(_owes(pid, *one) for one in _list_sets()):
+        yield "the process has semaphores to give back at exit (SEM_UNDO)"
 
 
 def _has_list(pid: int) -> bool:
@@ -41,11 +42,10 @@ def _list_sets() -> list[tuple[int, int]]:
     return [(int(one[1]), int(one[3])) for one in words]
 
 
-def _is_owed(one: tuple[int, int]) -> bool:
-    """Return whether any process has a pending adjustment on a semaphore set."""
-    identifier, count = one
+def _owes(pid: int, identifier: int, count: int) -> bool:
+    """Return whether a process has a pending adjustment on a semaphore set."""
     room = array.array("i", bytes(8 * min(count, MOST)))
     address, _ = room.buffer_info()
     # The C library hands on no address for a command that it does not know.
-    words = map(ctypes.c_long, (_SEMCTL, identifier, 0, _GET_UNDO, address))
-    return ctypes.CDLL(None).syscall(*words) >= 0 and any(room[count:])
+    words = map(ctypes.c_long, (_SEMCTL, identifier, pid, _GET_UNDO, address))
+    return LIBC.syscall(*words) >= 0 and any(room[count:])
