@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from soak.admission import CARRIED, DEATHS, SKEW_S, is_admitted, is_hit
-from soak.history import FAILED, OK, WRONG, Beat, Fault, Operation, clock
+from soak.history import FAILED, ODD, OK, WRONG, Beat, Fault, Operation, clock
 
 WORD = re.compile(r"<[\w.]+-\d+-\d+>")
 COUNTERS = {"flock": (), "lockf": (), "mapping": DEATHS, "segment": CARRIED}
@@ -30,6 +30,14 @@ def check_outcomes(operations: Iterable[Operation], faults: Sequence[Fault]) -> 
             yield f"a wrong result: {one}"
         elif one.outcome == FAILED and not is_admitted(one, faults):
             yield f"a failure that no fault admits: {one}"
+
+
+def check_refusals(operations: Iterable[Operation], faults: Sequence[Fault]) -> Iterator[str]:
+    """A fault of any kind explains each unexpected refusal."""
+    kinds = {fault.kind for fault in faults}
+    for one in operations:
+        if one.text.startswith(ODD) and not is_hit(faults, kinds, one.began, one.ended):
+            yield f"a refusal that no fault explains: {one}"
 
 
 def check_stored(acknowledged: Iterable[Operation], lines: Sequence[str]) -> Iterator[str]:

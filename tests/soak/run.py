@@ -60,6 +60,8 @@ class Run:
         self._wait(lambda: growth.check_descriptors(idle, self._sample()), "descriptors are closed")
         self._measure()
         self._check()
+        # A refusal harms nothing, and so does not end the run early.
+        require(checks.check_refusals(*self._journal.snapshot()))
 
     def close(self) -> None:
         while self._workers:

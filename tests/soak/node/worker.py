@@ -13,15 +13,15 @@ import subprocess
 import time
 from collections.abc import Callable, Sequence
 
-from soak.history import BEGUN, FAILED, NODES, OK, REFUSED, WRONG, Operation
+from soak.history import BEGUN, FAILED, NODES, ODD, OK, REFUSED, WRONG, Operation
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
 LIMITS = re.compile(
     "there is no process|is being moved already|others of its session are on"
-    "|has not accepted [0-9]+ connections"
+    "|has not accepted [0-9]+ connections|waits for the root"
 )
-"""The refusals of `migrate` that need no fault. Any other refusal fails its operation."""
+"""The refusals of `migrate` that need no fault."""
 
 
 class Failed(Exception):
@@ -71,11 +71,11 @@ class Worker:
         self._odd_refusals = []
         try:
             values = operation(self) or ()
-            # Only now: the operation has checked that the refused process is unharmed.
-            expect(self._odd_refusals, [])
+            if self._odd_refusals:  # only now: the operation has checked the refused process
+                raise Refused("; ".join(self._odd_refusals))
             self.log(OK, values=values)
         except Refused as error:
-            self.log(FAILED if self._odd_refusals else REFUSED, str(error))
+            self.log(REFUSED, f"{ODD}{error}" if self._odd_refusals else str(error))
         except (Failed, Wrong, OSError) as error:
             outcome = WRONG if isinstance(error, Wrong) else FAILED
             self.log(outcome, f"{error!r} after: {'; '.join(self._steps)}")

@@ -7,7 +7,7 @@ import pytest
 
 from soak import checks
 from soak.admission import ADMITS, CARRIED, DEATHS, add_cut_moves
-from soak.history import FAILED, OK, REFUSED, WRONG, Beat, Fault, Operation
+from soak.history import FAILED, ODD, OK, REFUSED, WRONG, Beat, Fault, Operation
 from soak.node.main import WORKLOADS
 
 CRASH = Fault("crash", 2, 100, 120)
@@ -53,6 +53,12 @@ def test_admitted_failures_refusals_and_slow_operations_pass():
         Operation("append", "1.1", 0, 5000), at(300, outcome=FAILED, workload="append"),
     ]  # fmt: skip
     assert not list(checks.check_outcomes(operations, [CRASH, Fault("stop", 1, 290)]))
+
+
+def test_an_unexpected_refusal_needs_a_fault():
+    texts = {110: f"{ODD}first", 200: f"{ODD}second", 300: "a limit"}
+    refusals = [at(moment, outcome=REFUSED, text=text) for moment, text in texts.items()]
+    assert finds(checks.check_refusals(refusals, [CRASH]), "second")
 
 
 def test_no_fault_admits_a_wrong_result():
