@@ -315,6 +315,42 @@ def test_a_failed_move_resets_no_client_on_the_servers_node(trio: Cluster, addre
         assert client.returncode == 0
 
 
+# Sends a single SYN while its own node's ssid waits in a move, and prints the answer's flags.
+KNOCKS = """
+import pathlib, socket, struct, subprocess, sys, time
+address, port, target, pid = sys.argv[1], int(sys.argv[2]), *sys.argv[3:]
+raw = socket.socket(type=socket.SOCK_RAW, proto=socket.IPPROTO_TCP)
+raw.connect((address, 0))
+raw.settimeout(30)
+syn = bytearray(struct.pack(">HHIIBBHI", 20001, port, 1, 0, 0x50, 2, 1000, 0))
+ends = socket.inet_aton(raw.getsockname()[0]) + socket.inet_aton(address)
+syn[16:18] = (-(int.from_bytes(ends + syn) + 6 + len(syn)) % 0xFFFF).to_bytes(2)
+reached = pathlib.Path("/run/ssi/proc/1/root/run/ssi/public/fault.reached")
+reached.unlink(missing_ok=True)
+move = subprocess.Popen(["migrate", target, pid])
+while not reached.exists():
+    time.sleep(0.05)
+raw.send(syn)
+reached.write_text("go")
+assert move.wait() == 0
+reached.unlink()
+while (answer := raw.recv(100)[20:])[:4] != struct.pack(">HH", port, 20001):
+    pass
+print(hex(answer[13]))
+"""
+
+
+@pytest.mark.parametrize("after_director", [0, 1])
+def test_a_client_on_the_source_need_not_repeat_its_syn(trio: Cluster, after_director: int) -> None:
+    """After a long move, TCP has given up repeating."""
+    node = (int(trio.nodes()[1]["init_node"]) - 1 + after_director) % 3 + 1
+    port = 7030 + after_director
+    with serving(trio, node, port) as pid:
+        set_fault(trio, node, "departure-dumped wait")
+        words = CLUSTER_ADDRESS, str(port), str(node % 3 + 1), pid
+        assert trio.run(node, *PYTHON, KNOCKS, *words) == "0x12\n"
+
+
 SAME_PORT = (
     CONNECTED
     + """

@@ -147,16 +147,17 @@ def is_family(family: socket.AddressFamily) -> bytes:
 
 def judge_marked(mark: int, verdict: int) -> bytes:
     """End the chain with ACCEPT or DROP for a packet that has this mark."""
-    return load_meta(MARK, FIRST) + equal(FIRST, struct.pack("=I", mark)) + _judge(verdict)
+    return load_meta(MARK, FIRST) + equal(FIRST, struct.pack("=I", mark)) + judge(verdict)
 
 
 def drop_unless_root() -> bytes:
     """Drop a packet whose socket belongs to another user than root."""
     differs = _express("cmp", number(1, FIRST), number(2, 1), nest(3, attribute(_VALUE, bytes(4))))
-    return load_meta(_USER, FIRST) + differs + _judge(DROP)
+    return load_meta(_USER, FIRST) + differs + judge(DROP)
 
 
-def _judge(verdict: int) -> bytes:
+def judge(verdict: int) -> bytes:
+    """End the chain with ACCEPT or DROP."""
     return _express("immediate", number(1, 0), nest(2, nest(2, number(1, verdict))))
 
 

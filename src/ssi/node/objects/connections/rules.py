@@ -31,7 +31,8 @@ _PORT = struct.Struct(">HxxBxxx")
 _MARK = struct.Struct("=I")
 _ANY_ROUTE = 0xFFFFFF00
 _PREROUTING, _INPUT, _OUTPUT = 0, 1, 3
-_BEFORE = -150
+_BEFORE, _AFTER = -150, -50
+"""Priorities of chains: IPVS sees a packet of this node between the two."""
 
 
 class Map(enum.StrEnum):
@@ -61,12 +62,13 @@ def describe_table() -> list[tuple[int, bytes]]:
     for name, identity in _IDENTITIES.items():
         size = _PORT.size if name is Map.BEGINNING else KEY.size
         made.append((nftables.NEW_SET, nftables.mapping(TABLE, name, size, identity)))
-    for chain, kind, hook, rules in (
-        (Map.COMING, "filter", _PREROUTING, _list_coming()),
-        (Map.GOING, "route", _OUTPUT, _list_going()),
-        ("delivered", "filter", _INPUT, _replace(ALIAS, LOOPBACK)),
+    for chain, kind, hook, priority, rules in (
+        (Map.COMING, "filter", _PREROUTING, _BEFORE, _list_coming()),
+        (Map.GOING, "route", _OUTPUT, _BEFORE, _list_going()),
+        (Map.BEGINNING, "route", _OUTPUT, _AFTER, _list_beginning()),
+        ("delivered", "filter", _INPUT, _BEFORE, _replace(ALIAS, LOOPBACK)),
     ):
-        made.append((nftables.NEW_CHAIN, nftables.chain(TABLE, chain, kind, hook, _BEFORE)))
+        made.append((nftables.NEW_CHAIN, nftables.chain(TABLE, chain, kind, hook, priority)))
         made += [(nftables.NEW_RULE, nftables.rule(TABLE, chain, rule)) for rule in rules]
     return made
 
@@ -78,22 +80,36 @@ def _list_coming() -> Iterator[bytes]:
     for rule in _replace(ALIAS, LOOPBACK):
         yield rule + fill(FIRST, _MARK.pack(HERE)) + nftables.set_mark(FIRST)
     yield from _mark_by_ends(Map.COMING)
-    yield from _mark_by_port()
+    yield from map(_mark_by_port, (socket.IPPROTO_TCP, socket.IPPROTO_UDP))
     for name in Map.GOING, Map.AGAIN:
         yield from (was_held + rule for rule in _mark_by_ends(name))
     yield from _list_last()
 
 
 def _list_going() -> Iterator[bytes]:
-    index = struct.pack("=I", socket.if_nametoindex("lo"))
-    stays = load_meta(nftables.OUTPUT_DEVICE, FIRST) + equal(FIRST, index)
     yield nftables.judge_marked(CRIUS, nftables.ACCEPT)
     yield from _mark_by_ends(Map.COMING)
-    # Another host may have the same port. And a client of a cluster address must pass the director
-    # first: a released packet would reach this node's server without the director's knowledge.
-    yield from (stays + rule for rule in _mark_by_port())
+    yield _stays() + _mark_by_port(socket.IPPROTO_UDP)
     yield from _mark_by_ends(Map.GOING)
     yield from _list_last()
+
+
+def _list_beginning() -> Iterator[bytes]:
+    """Yield the rules for this node's new clients. IPVS would drop a SYN that is held already."""
+    yield nftables.judge_marked(CRIUS, nftables.ACCEPT)
+    yield _has_route() + nftables.judge(nftables.ACCEPT)
+    yield _stays() + _mark_by_port(socket.IPPROTO_TCP)
+    yield from _list_last()
+
+
+def _stays() -> bytes:
+    """Return the test for a packet from this node to itself.
+
+    Another host may have the same port. And a client of a cluster address must pass the director
+    first: a released packet would reach this node's server without the director's knowledge.
+    """
+    index = struct.pack("=I", socket.if_nametoindex("lo"))
+    return load_meta(nftables.OUTPUT_DEVICE, FIRST) + equal(FIRST, index)
 
 
 def _mark_by_ends(name: Map) -> Iterator[bytes]:
@@ -113,30 +129,29 @@ def _mark_by_ends(name: Map) -> Iterator[bytes]:
     )  # fmt: skip
 
 
-def _mark_by_port() -> Iterator[bytes]:
-    """Yield the rules for new TCP connections and for all datagrams."""
-    by_port = (
-        load(TRANSPORT, _TARGET_PORT, 2, FIRST) + load_meta(nftables.IP_PROTOCOL, FIRST + 1)
+def _mark_by_port(protocol: int) -> bytes:
+    """Return the rule for new TCP connections, or for all datagrams."""
+    is_new = load(TRANSPORT, _FLAGS, 1, FIRST) + nftables.mask(FIRST, _SYN_ACK) + equal(FIRST, _SYN)
+    return (
+        load_meta(nftables.IP_PROTOCOL, FIRST) + equal(FIRST, bytes([protocol]))
+        + (is_new if protocol == socket.IPPROTO_TCP else b"")
+        + load(TRANSPORT, _TARGET_PORT, 2, FIRST) + load_meta(nftables.IP_PROTOCOL, FIRST + 1)
         + nftables.mark_by(Map.BEGINNING, _IDENTITIES[Map.BEGINNING], FIRST)
     )  # fmt: skip
-    is_new = load(TRANSPORT, _FLAGS, 1, FIRST) + nftables.mask(FIRST, _SYN_ACK) + equal(FIRST, _SYN)
-    for protocol, wanted in (socket.IPPROTO_TCP, is_new), (socket.IPPROTO_UDP, b""):
-        yield (
-            load_meta(nftables.IP_PROTOCOL, FIRST)
-            + equal(FIRST, bytes([protocol]))
-            + wanted
-            + by_port
-        )
+
+
+def _has_route() -> bytes:
+    """Return the test for a packet that its mark routes."""
+    return (
+        load_meta(nftables.MARK, FIRST) + nftables.mask(FIRST, _MARK.pack(_ANY_ROUTE))
+        + equal(FIRST, _MARK.pack(HERE))
+    )  # fmt: skip
 
 
 def _list_last() -> Iterator[bytes]:
     """Yield the last rules of a chain: a packet that its mark routes gets ALIAS."""
-    has_route = (
-        load_meta(nftables.MARK, FIRST) + nftables.mask(FIRST, _MARK.pack(_ANY_ROUTE))
-        + equal(FIRST, _MARK.pack(HERE))
-    )  # fmt: skip
     yield nftables.judge_marked(LOST, nftables.DROP)
-    yield from (has_route + rule for rule in _replace(LOOPBACK, ALIAS))
+    yield from (_has_route() + rule for rule in _replace(LOOPBACK, ALIAS))
 
 
 def _replace(old: bytes, new: bytes) -> Iterator[bytes]:
