@@ -22,6 +22,7 @@ from support.clusters import (
     started,
     wait_until,
 )
+from support.deaths import SET
 from support.families import PROGRAM, Parent, check_empty, move
 from support.terminal import PASSWORD, Terminal, attached
 
@@ -439,3 +440,33 @@ def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
         assert parent.wait(child) == signal.SIGTERM
     parent.end()
     check_empty(trio)
+
+
+# Shell builtins only: this node's daemon waits for the script.
+HOLDS_ARRIVAL = """\
+exec 8<>/dev/ptmx
+: >/root/crossing.ready
+until [ -e /run/ssi/fault.reached ]; do read -r -t 0.1 -u 8; done; : >/root/crossing.held
+until [ -e /root/crossing.go ]; do read -r -t 0.1 -u 8; done; echo >/run/ssi/fault.reached
+"""
+
+
+def test_a_parent_comes_to_the_node_that_its_child_is_leaving(
+    trio: Cluster, parent: Parent
+) -> None:
+    def wait_file(name: str) -> None:
+        wait_until(lambda: not trio.try_run(1, "test", "-e", f"/root/crossing.{name}").status, name)
+
+    child = parent.fork()
+    move(trio, child, 2)
+    trio.run(3, "sh", "-c", SET, "arrival-begun wait")
+    trio.start(3, "bash", "-c", HOLDS_ARRIVAL)
+    wait_file("ready")
+    leaving = trio.start(1, "migrate", "3", child)
+    wait_file("held")
+    crossed = trio.try_run(1, "sh", "-c", f"migrate 2 {parent.pid}; : >/root/crossing.go")
+    assert leaving.wait() == 0
+    move(trio, parent.pid, 2)
+    trio.run(3, "kill", "-TERM", child)
+    assert parent.wait(child) == signal.SIGTERM
+    assert "its child is being moved already" in crossed.err

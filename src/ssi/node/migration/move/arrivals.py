@@ -7,6 +7,7 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
+import errno
 import functools
 import logging
 import os
@@ -40,7 +41,7 @@ from ssi.node.objects.relay.saved import path_of
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import open_on_root
 from ssi.node.process.device import Device
-from ssi.node.process.family import Family
+from ssi.node.process.family import Family, list_children
 from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import Kind
@@ -51,6 +52,7 @@ from ssi.node.userland.launcher import LEADS, Program
 logger = logging.getLogger(__name__)
 
 REMEMBERED = 1000
+CHILD_S = 3.0
 
 
 async def ask_verdict(rpc: Rpc, arrival: Arrival) -> bool:
@@ -184,6 +186,7 @@ class Arrivals:
             rewrite.set_clocks(arrival.directory, spec.clocks.now())
             await self._locks.check(spec.locks)
             self._connections.expect(arrival.move, spec.sockets, arrival.source)
+            await self._wait_children(pid)
             # CRIU looks at the process in /proc.
             self._locator.arriving.add(pid)
             await self._locator.notify_move(pid)
@@ -196,6 +199,19 @@ class Arrivals:
         except BaseException:
             await self._end(arrival, continues=False)
             raise
+
+    async def _wait_children(self, pid: int) -> None:
+        """Wait until no child is leaving, or raise CannotMove: the child may wait for this move.
+
+        The parent would take the end of the child's copy here for the child's end.
+        """
+
+        def all_stay() -> bool:
+            return not any(map(self._locator.is_leaving, list_children(pid)))
+
+        await self._bodies.wait_for(all_stay, timeout_s=CHILD_S)
+        if not all_stay():
+            raise criu.CannotMove("its child is being moved already", number=errno.EALREADY)
 
     async def _restore_with_children(self, arrival: Arrival) -> None:
         """Restore and hold the process in the place that this node has; raises CannotMove."""

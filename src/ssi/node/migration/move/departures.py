@@ -37,6 +37,7 @@ from ssi.node.objects.connections.connections import Connections
 from ssi.node.process.family import Family, list_children
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Reply
+from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle.body import on_freeze
 from ssi.node.process.messages import ChildLeft
 
@@ -47,6 +48,7 @@ EXECUTES_S = 0.5
 REMEMBERED_S = 300.0
 """A request that is repeated later moves the process to the same target again."""
 TRIES = 3
+MOVING = "the process is being moved already"
 CHANGES = 4
 """A move begins again so many times if the process has changed meanwhile."""
 
@@ -124,6 +126,8 @@ class Departures:
             await self._bodies.wait_for(
                 lambda: not any(body.is_new and body.pid == pid for body in self._bodies)
             )
+            if pid in self._locator.arriving:  # at home, as CRIU, which belongs to root
+                return Reply(errno.EALREADY, text=MOVING)
             check_right(pid, request.caller)
             await self._move_alone(pid, request.target, whole=request.whole)
         except (ProcessLookupError, FileNotFoundError) as error:
@@ -143,7 +147,7 @@ class Departures:
     async def _move_alone(self, pid: int, target: int, *, whole: bool) -> None:
         """Move a process unless the process is moving already."""
         if pid in self._wanted:
-            raise CannotMove("the process is being moved already", number=errno.EALREADY)
+            raise CannotMove(MOVING, number=errno.EALREADY)
         self._wanted.add(pid)
         try:
             for before in [one for one in self._all.values() if one.pid == pid]:
@@ -301,6 +305,9 @@ class Departures:
         pid = departure.pid
         if departure.body and not departure.dump.is_decided:
             self._bodies.apply(departure.body, on_freeze, leaves=True)
+            # From now on the parent's arrival waits for this move (Arrivals._wait_children).
+            if parent_of(pid) in self._locator.arriving:
+                raise Changed("its parent is being moved already", number=errno.EALREADY)
         inspect = functools.partial(self._obstacles.find, pid, tracer=departure.dump.criu.pid)
         if await inspect():
             await _wait_executed(pid)
