@@ -24,7 +24,7 @@
  * The switch drops and counts the excess, and never stops a sender for a slow receiver: one stopped
  * node would cut every other node off from all peers, and the cluster would lose live members.
  * (An uplink serves one node alone, and the cluster's ways out the director: there reading does pause.)
- * corosync's frames and ARP go ahead in a node's queue, so that no user's flood breaks the ring.
+ * corosync's frames and ARP go ahead in a node's queue, so that they do not wait behind a user's flood.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
