@@ -54,6 +54,21 @@ else:
     os._exit(7)
 """
 
+REFUSAL = """
+def sent(line):
+    '''Return what two sends say once the other end takes nothing more.
+
+    A send succeeds until the close has arrived. As on one node, a message that the closed end
+    has never read may then cause one ECONNRESET.
+    '''
+    for accepted in range(400):
+        if (result := attempt(line.send, b"")) != 0:
+            if result == "ECONNRESET" and accepted:
+                result = attempt(line.send, b"")
+            return result, attempt(line.send, b"")
+        time.sleep(0.05)
+"""
+
 ENDS = """
 mine.close()
 other.close()
@@ -76,13 +91,6 @@ def run(parent, child):
         os.read(there[0], 1)
         child(other, lambda: os.write(back[1], b"x") and os.read(there[0], 1))
         os._exit(0)
-
-def sent(line):
-    '''Return what sending says once the other end takes nothing more.'''
-    for _ in range(100):
-        if (result := attempt(line.send, b"")) != 0:
-            return result, attempt(line.send, b"")
-        time.sleep(0.05)
 
 def came(line, count, over):
     '''Return the messages that come, and what comes behind them; `over`: the end, if it is told.'''
@@ -166,11 +174,7 @@ else:
     for _ in range(2):
         select.select([mine], [], [], 20)
         print(mine.recv(10))
-    for _ in range(100):
-        if (said := attempt(mine.send, b"x")) != 1:
-            break
-        time.sleep(0.05)
-    print(said, flush=True)
+    print(sent(mine)[0], flush=True)
     os._exit(0)
 """
 
@@ -194,14 +198,15 @@ def test_messages_come_as_they_were_sent(trio: Cluster, kind: str) -> None:
 @pytest.mark.parametrize("kind", KINDS)
 def test_ends_are_what_they_are_on_one_node(trio: Cluster, kind: str) -> None:
     """Sends and receives give the same results, whether the other end has moved or not."""
-    here, there = (sorted(trio.python(1, HEAD + ENDS, kind, node).splitlines()) for node in "12")
+    program = HEAD + REFUSAL + ENDS
+    here, there = (sorted(trio.python(1, program, kind, node).splitlines()) for node in "12")
     assert here == there
     assert len(here) == 12
 
 
 @pytest.mark.parametrize(("kind", "says"), [("DGRAM", "ECONNREFUSED"), ("SEQPACKET", "EPIPE")])
 def test_one_whose_other_end_was_closed_moves(trio: Cluster, kind: str, says: str) -> None:
-    assert trio.python(1, HEAD + LEFT_ALONE, kind) == f"b''\nb'left'\n{says}\n"
+    assert trio.python(1, HEAD + REFUSAL + LEFT_ALONE, kind) == f"b''\nb'left'\n{says}\n"
 
 
 # -- faults ---------------------------------------------------------------------------------------
