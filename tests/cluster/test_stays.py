@@ -12,18 +12,12 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, kill_daemon, set_fault, wait_until
-from support.families import PROGRAM, Parent, check_empty, move
+from support.families import PROGRAM, Parent, check_empty, check_stays, move
 from support.pairs import HEAD, Pair
 
 pytestmark = pytest.mark.reuses
 
 PAIRS = TOP / "tests/programs/pairs.py"
-
-SPOIL = """\
-rm -f /run/ssi/public/fault.reached
-(until [ -e /run/ssi/public/fault.reached ]; do sleep 0.05; done
-rm /run/ssi/arrivals/*/$0; echo >/run/ssi/public/fault.reached) </dev/null >/dev/null 2>&1 &
-"""
 
 IMAGES = ["pstree.img", "pagemap-*.img"]
 """What CRIU reads first (it breaks over that), and what only the process that it makes does."""
@@ -40,26 +34,6 @@ def parent(trio: Cluster, request: pytest.FixtureRequest) -> Iterator[Parent]:
     trio.try_run(3, "pkill", "-KILL", "-f", "Has children, and tells")
     parent.end()
     check_empty(trio)
-
-
-def spoil(cluster: Cluster, node: int, images: str) -> None:
-    """Have such images missing there in the next move, as if they were unreadable."""
-    words = ("exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", SPOIL)
-    cluster.ssi(*words, images)
-    set_fault(cluster, node, "arrival-begun wait")
-
-
-def check_stays(
-    cluster: Cluster, pid: str, node: int, images: str = "pagemap-*.img",
-    said: str = "the process cannot come home",
-) -> None:  # fmt: skip
-    """Have a move to a node fail, and the process stay."""
-    before = cluster.run(3, "where_pid", pid)
-    spoil(cluster, node, images)
-    failed = cluster.try_run(3, "migrate", str(node), pid)
-    assert failed.status == 1, failed
-    assert said in failed.err
-    assert cluster.run(3, "where_pid", pid) == before
 
 
 def is_stopped(cluster: Cluster, node: int, pid: str) -> bool:
@@ -155,6 +129,16 @@ def test_others_have_its_descriptors(trio: Cluster, parent: Parent) -> None:
     assert parent.read() == ["child", "node2"]
     trio.run(3, "kill", child)
     assert parent.wait(child) == signal.SIGTERM
+
+
+def test_the_fork_of_its_ghost_runs_last(trio: Cluster, parent: Parent) -> None:
+    """The fork that keeps the child's descriptors must end, even if it runs after the failure."""
+    move(trio, parent.pid, 2)
+    parent.ask("fork-loud")
+    move(trio, parent.pid, 3)
+    for _ in range(5):
+        trio.run(1, "chrt", "--fifo", "--reset-on-fork", "--pid", "1", parent.pid)
+        check_stays(trio, parent.pid, 1, "pstree.img")
 
 
 def test_a_stopped_one_is_still_stopped(trio: Cluster, parent: Parent) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import subprocess
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, wait_until
+from support.clusters import Cluster, set_fault, wait_until
 
 PROGRAM = (TOP / "tests/programs/parent.py").read_text()
 REAL = (
@@ -14,6 +14,12 @@ REAL = (
     "awk '$1 > 32768 && $2 ~ /^(python3|onnode|criu)/ && !/ssi.node.main/'"
 )
 """What of ours is on a node, by its kernel's own word."""
+
+SPOIL = """\
+rm -f /run/ssi/public/fault.reached
+(until [ -e /run/ssi/public/fault.reached ]; do sleep 0.05; done
+rm /run/ssi/arrivals/*/$0; echo >/run/ssi/public/fault.reached) </dev/null >/dev/null 2>&1 &
+"""
 
 
 class Parent:
@@ -74,3 +80,23 @@ def move(cluster: Cluster, pid: str, *nodes: int) -> None:
     for node in nodes:
         cluster.run(3, "migrate", str(node), pid)
         assert cluster.run(3, "where_pid", pid) == f"{node}\n"
+
+
+def spoil(cluster: Cluster, node: int, images: str) -> None:
+    """Have such images missing there in the next move, as if they were unreadable."""
+    words = ("exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "sh", "-c", SPOIL)
+    cluster.ssi(*words, images)
+    set_fault(cluster, node, "arrival-begun wait")
+
+
+def check_stays(
+    cluster: Cluster, pid: str, node: int, images: str = "pagemap-*.img",
+    said: str = "the process cannot come home",
+) -> None:  # fmt: skip
+    """Have a move to a node fail, and the process stay."""
+    before = cluster.run(3, "where_pid", pid)
+    spoil(cluster, node, images)
+    failed = cluster.try_run(3, "migrate", str(node), pid)
+    assert failed.status == 1, failed
+    assert said in failed.err
+    assert cluster.run(3, "where_pid", pid) == before

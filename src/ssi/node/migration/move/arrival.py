@@ -58,6 +58,8 @@ class Stood:
     stand_in: StandIn | None = None
     kept: dict[int, int] = dataclasses.field(default_factory=dict)
     """Duplicates of the ghost's descriptors."""
+    called: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
+    """Set when ssid knows the fork that the ghost leaves for other nodes' users, if any."""
 
     def has(self, file: File) -> bool:
         """Return whether `kept` has a duplicate of the descriptor to which `file` leads."""

@@ -92,13 +92,13 @@ class Standing:
             raise criu.CannotMove(f"the process has dropped {lost}, and so cannot come home")
         rewrite.take_place(arrival.directory, group_of(ghost.pid), session_of(ghost.pid))
         was, was_stopped = life.make_again(ghost), is_stopped(ghost.pid)
-        arrival.stood = Stood(was)
+        arrival.stood = stood = Stood(was)
         stander = Watched(ghost.pid)
         try:
             self._ghosts.apply(ghost, life.on_recall, arrival.source, self._locator.node, spec.left)
             # A ghost that only holds the PID since this node's reboot has lost its descriptors.
             if not ghost.held:
-                _duplicate(arrival.stood, spec.files, ghost, stander)
+                _duplicate(stood, spec.files, ghost, stander)
             arrival.give_up()
             if ghost.kind != Kind.GHOST:
                 arrival.body = self._bodies.expect_in_place(
@@ -107,6 +107,7 @@ class Standing:
             if was_stopped and not _arrives_stopped(arrival):
                 self._ghosts.resume([ghost.pid])
             await self._ghosts.send_home(ghost, arrival.move)
+            stood.called.set()
             faults.hit("arrival-called", ghost.pid)
             await arrival.wait_ready(stander.ended.wait(), self._locks)
         except (OSError, SsiError) as error:
@@ -118,6 +119,7 @@ class Standing:
                 stander.kill()
             raise criu.CannotMove(f"the process cannot come home: {error}") from error
         finally:
+            stood.called.set()
             stander.close()
 
     async def _wait_back(self, ghost: Ghost, *, stopped: bool) -> None:
@@ -131,6 +133,8 @@ class Standing:
         """Answer a ghost or stand-in that is to become the process, or has failed to."""
         stood = arrival.stood
         if question == Question.HOME and stood:
+            # A restore that failed before the fork's report would leave the fork behind.
+            await stood.called.wait()
             return make_criu(arrival.program, arrival.directory)
         if question == Question.BACK and stood and arrival.stage < Stage.CONTINUES:
             return await self._give_back(arrival, stood)
