@@ -5,7 +5,7 @@ For each size the bench times a move by `migrate`, the pause that the process it
 dump` + `criu restore` of the same program on node 1, with images in memory and with the options of
 a move. The memory of a large process follows later, so each process is also moved with `migrate
 -w`, which makes the process wait for its memory. Node 2's daemon logs the page rate of such a move.
-The variants take turns.
+The variants take turns. In the end the smallest process moves again beside busy processes.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import argparse
 import json
 import os
 import re
+import statistics
 from pathlib import Path
 
 from bench.rows import report, say
@@ -27,6 +28,8 @@ NAMES = {0: "200 KB"}
 PAGE = 4096
 PROGRAM = "/usr/local/bin/bench-move"
 COPIED_MIB = 100
+BUSY = 10
+SPIN = f"for _ in $(seq {BUSY}); do setsid -f sh -c 'while :; do :; done' <&- >&- 2>&-; done"
 REST_S, REST_MIB = 1, 80
 """Between two moves, and for how much memory that has to follow one second more."""
 
@@ -196,6 +199,27 @@ def run_round(cluster: Cluster, mib: int) -> Figures:
     }  # fmt: skip
 
 
+def measure_frozen(cluster: Cluster, nice: int) -> float:
+    """Return the mean pause in four moves of a small process."""
+    pid, told = start(cluster, 0, "moved")
+    cluster.run(1, "renice", str(nice), str(pid))
+    moves = json.loads(cluster.python(1, MOVE, str(pid), told, str(REST_S)))
+    cluster.run(1, "kill", "-9", str(pid))
+    return statistics.mean(frozen for _, frozen in moves)
+
+
+def compare_busy(cluster: Cluster, rounds: int) -> None:
+    """Report the pauses beside busy processes, which run until the cluster ends."""
+    idle = [measure_frozen(cluster, 0) for _ in range(rounds)]
+    for node in 1, 2:
+        cluster.run(node, "sh", "-c", SPIN)
+    for nice in 0, 19:
+        report(
+            f"process at nice {nice}, {BUSY} busy processes a node: `migrate`, frozen", "ms",
+            [measure_frozen(cluster, nice) for _ in range(rounds)], "idle nodes", idle,
+        )  # fmt: skip
+
+
 def show(mib: int, figures: Figures) -> None:
     """Report one size."""
     size = NAMES.get(mib, f"{mib} MB")
@@ -235,8 +259,9 @@ def main() -> None:
                 for name, each in run_round(cluster, mib).items():
                     found[mib].setdefault(name, []).extend(each)
         receiver.kill()
-    for mib in sizes:
-        show(mib, found[mib])
+        for mib in sizes:
+            show(mib, found[mib])
+        compare_busy(cluster, args.rounds)
 
 
 if __name__ == "__main__":

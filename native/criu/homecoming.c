@@ -19,13 +19,15 @@
 
 enum { IMAGES = 3, MAX_WORDS = 64, MAX_FILES = 1 << 16, FAILED = 126, USER_ROOM = 4096 };
 
-/* Writes the caller's IDs and limits, for a return to a ghost; false if the text does not fit. */
+/* Writes the caller's IDs, nice value and limits, for a return to a ghost; false if the text
+ * does not fit. */
 static bool describe_user(char *text, size_t size)
 {
 	gid_t groups[NGROUPS_MAX]; // NOLINT
 	const int count = getgroups(NGROUPS_MAX, groups);
 	struct rlimit limit;
-	size_t length = (size_t)snprintf(text, size, "%s=%u %u", MOVE_USER, getuid(), getgid());
+	size_t length = (size_t)snprintf(text, size, "%s=%u %u %d", MOVE_USER, getuid(), getgid(),
+					 getpriority(PRIO_PROCESS, 0) - PRIO_MIN);
 
 	if (count < 0)
 		return false;
@@ -69,6 +71,7 @@ static int come_home(int argc, char **argv)
 			which == RLIMIT_NOFILE ? MAX_FILES : RLIM_INFINITY,
 			which == RLIMIT_NOFILE ? MAX_FILES : RLIM_INFINITY,
 		});
+	(void)setpriority(PRIO_PROCESS, 0, MOVE_NICE);
 	execve(words[0], words, variables);
 	return FAILED;
 }

@@ -15,7 +15,7 @@
 #define MOVE_VARIABLE "SSI_MOVE"
 /* And, where a process is restored, its PID. */
 #define MOVE_PLACE "SSI_PLACE"
-/* And, where a ghost becomes the process: the ghost's IDs and limits (homecoming.c). */
+/* And, where a ghost becomes the process: the ghost's IDs, nice value and limits (homecoming.c). */
 #define MOVE_USER "SSI_USER"
 /* Where a process is dumped: the descriptor number for the connection for its pages. The connection
  * comes later: CRIU loads while ssid connects. */
@@ -24,6 +24,9 @@
  * addresses, the PID, and whether the pages follow on request (1) or go at once (0). */
 #define MOVE_PAGES "SSI_PAGES"
 #define MOVE_PAGES_WORDS "%d,%d,%d,%d"
+
+/* The nice value of a move's work, for which the frozen process waits. */
+enum { MOVE_NICE = -15 };
 
 enum { MOVE_ID = 32, MOVE_MAX = 4096 };
 

@@ -20,6 +20,7 @@
  * - CRIU does not see the pages that other processes send (pagesource.h).
  * - CRIU puts a process together at addresses for which the pager has no pages (places.h).
  * - Calls in which a thread waits are begun anew, and end when they would have ended (waits.h).
+ * - The threads of a dumped process do CRIU's work at CRIU's priority (priorities.h).
  * - The numbers of timers begin with 0, also for a process that comes home.
  * - This library also replaces libraries that CRIU has no use for here
  *   (src/ssi/host/build/compiled.py): these and their dependencies would take most of CRIU's start
@@ -61,6 +62,7 @@
 #include "client.h"
 #include "pages.h"
 #include "places.h"
+#include "priorities.h"
 #include "proc.h"
 #include "traced.h"
 #include "unlinked.h"
@@ -296,7 +298,7 @@ static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session,
 	if (close_range(0, UINT_MAX, 0) || open64("/dev/null", O_RDWR) != STDIN_FILENO ||
 	    dup(STDIN_FILENO) != STDOUT_FILENO || dup(STDIN_FILENO) != STDERR_FILENO ||
 	    chdir("/") || setgroups(0, NULL) || setresgid(users, users, users) ||
-	    setresuid(user, user, user))
+	    setresuid(user, user, user) || setpriority(PRIO_PROCESS, 0, 0))
 		_exit(EXIT_FAILURE);
 	(void)execve(GHOST_PROGRAM, words, none);
 	_exit(EXIT_FAILURE);
@@ -457,11 +459,11 @@ static bool is_place(pid_t pid)
 	return place && strtol(place, NULL, DECIMAL) == pid;
 }
 
-/* Returns to the IDs and limits with which homecoming started (describe_user). */
+/* Returns to the IDs, nice value and limits with which homecoming started (describe_user). */
 static bool take_user(const char *words)
 {
 	static gid_t groups[NGROUPS_MAX]; // NOLINT
-	uintmax_t numbers[2 + 2 * RLIM_NLIMITS];
+	uintmax_t numbers[3 + 2 * RLIM_NLIMITS];
 	size_t count = 0;
 	char *end;
 
@@ -473,11 +475,12 @@ static bool take_user(const char *words)
 	for (; count < NGROUPS_MAX && *words; count++, words = end)
 		groups[count] = (gid_t)strtoumax(words, &end, DECIMAL);
 	for (int which = 0; which < RLIM_NLIMITS; which++) {
-		const struct rlimit limit = { numbers[2 + 2 * which], numbers[3 + 2 * which] };
+		const struct rlimit limit = { numbers[3 + 2 * which], numbers[4 + 2 * which] };
 
 		(void)setrlimit((__rlimit_resource_t)which, &limit);
 	}
-	return !setgroups(count, groups) && !setresgid((gid_t)numbers[1], (gid_t)numbers[1], (gid_t)numbers[1]) &&
+	return !setpriority(PRIO_PROCESS, 0, (int)numbers[2] + PRIO_MIN) && !setgroups(count, groups) &&
+		!setresgid((gid_t)numbers[1], (gid_t)numbers[1], (gid_t)numbers[1]) &&
 		!setresuid((uid_t)numbers[0], (uid_t)numbers[0], (uid_t)numbers[0]);
 }
 
@@ -533,7 +536,8 @@ static void be_stand_in(void)
 	(void)close_range(0, HIGH - 1, 0);
 	(void)close_range(HIGH + 1, UINT_MAX, 0);
 	if (open64("/dev/null", O_RDWR) == STDIN_FILENO && dup(STDIN_FILENO) == STDOUT_FILENO &&
-	    dup(STDIN_FILENO) == STDERR_FILENO && dup2(HIGH, STDERR_FILENO + 1) > 0 && !chdir("/"))
+	    dup(STDIN_FILENO) == STDERR_FILENO && dup2(HIGH, STDERR_FILENO + 1) > 0 && !chdir("/") &&
+	    !setpriority(PRIO_PROCESS, 0, 0))
 		(void)execve(LAUNCHER, words, none);
 }
 
@@ -929,6 +933,11 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 		if (!data && is_stopped(pid))
 			(void)next(PTRACE_INTERRUPT, pid, NULL, NULL);
 	}
+	/* Not earlier: a thread that is still running could fork with the lent priority. */
+	if (request == PTRACE_SETREGSET && !getenv(MOVE_PLACE))
+		lend_priority(pid);
+	if (request == PTRACE_DETACH)
+		return_priority(pid);
 	if (request == PTRACE_DETACH && is_criu && release_thread(pid))
 		return 0;
 	return next(request, pid, address, data);

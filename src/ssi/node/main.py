@@ -15,7 +15,7 @@ from ssi.common.addresses import (
     node_address,
     node_name,
 )
-from ssi.node.base.processes import start_process
+from ssi.node.base.processes import URGENT, start_process
 from ssi.node.base.settings import Settings, read_settings
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.cluster.corosync import start_corosync
@@ -23,8 +23,6 @@ from ssi.node.cluster.corosync import start_corosync
 RUN = "/run/ssi"
 MOST_DESCRIPTORS = 16384
 NO_LIMIT_PAGES = 1 << 40
-NICE = -15
-"""ssid runs ahead of a node's busy processes: the processes of all nodes may wait for ssid."""
 
 
 def start_network(settings: Settings) -> None:
@@ -47,9 +45,9 @@ def start_network(settings: Settings) -> None:
 
 
 def raise_priority() -> None:
-    """Give the calling thread NICE; its children and its threads get the usual priority."""
+    """Give the calling thread URGENT; its children and its threads get the usual priority."""
     os.sched_setscheduler(0, os.SCHED_OTHER | os.SCHED_RESET_ON_FORK, os.sched_param(0))
-    os.setpriority(os.PRIO_PROCESS, 0, NICE)
+    os.setpriority(os.PRIO_PROCESS, 0, URGENT)
 
 
 def main() -> int:

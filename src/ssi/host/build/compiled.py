@@ -99,7 +99,10 @@ PRODUCTS = (
     ),
     Product(
         f"{CRIU}.preload.so",
-        _list_c(f"criu/preload criu/libnet criu/places criu/unlinked criu/waits {_TRACER}"),
+        _list_c(
+            "criu/preload criu/libnet criu/places criu/priorities criu/unlinked criu/waits "
+            + _TRACER
+        ),
         SHARED,
     ),
     Product("usr/lib/ssi/levelled.so", _list_c("lib/levelled"), SHARED),

@@ -25,6 +25,10 @@ _EXITING = 0x4
 _NOT_EXECUTED = 0x40
 _KILLED = 1 << (signal.SIGKILL - 1)
 
+URGENT = -15
+"""The nice value of work that must run ahead of a node's busy processes, because other processes
+wait for it: ssid, and the programs of a move (MOVE_NICE in native/criu/move.h)."""
+
 MAX_START_TIME = 2**34 - 1
 """The largest result of start_of(): five years."""
 
@@ -57,6 +61,12 @@ def start_process(
             ],
             setsid=True,
         )
+
+
+def make_urgent(pid: int) -> int:
+    """Give a process that ssid has just started the nice value URGENT; return its PID."""
+    os.setpriority(os.PRIO_PROCESS, pid, URGENT)
+    return pid
 
 
 def reap(pid: int) -> bool:

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
-from ssi.node.base.processes import start_process
+from ssi.node.base.processes import URGENT, make_urgent, start_process
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.migration.criu.rewrite import find_port
 from ssi.node.porter.program import close_all
@@ -168,7 +168,7 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
         variables[PAGES] = f"{line},{fds[-1]},{pid},{int(mode == TransferMode.LATER)}"
     try:
         # Not below the filter: the kernel shows a filter only to a process without a filter.
-        return start_process(
+        started = start_process(
             [
                 ENTER, f"/proc/{pid}/ns/mnt", PROGRAM, "dump", "--tree", str(pid),
                 "--images-dir", f"{OWN_FILES}/{fds[0]}", "--leave-running", "--network-lock=skip",
@@ -179,6 +179,7 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
         )  # fmt: skip
     finally:
         close_all(fds)
+    return make_urgent(started)
 
 
 def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
@@ -190,7 +191,8 @@ def restore(move: str, pid: int, *, lazy: bool = False) -> Program:
         PROGRAM, "restore", "--images-dir", f"{OWN_FILES}/{IMAGES}", "--restore-detached",
         "--lazy-pages" if lazy else "--auto-dedup", "--file-locks", "--tcp-established", *COMMON,
     ]  # fmt: skip
-    return Program(argv, {**environment(move), PLACE: str(pid)}, pid=pid)
+    # CRIU ends by giving each thread the nice value of its image.
+    return Program(argv, {**environment(move), PLACE: str(pid)}, pid=pid, nice=URGENT)
 
 
 @contextlib.contextmanager

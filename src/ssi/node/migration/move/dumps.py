@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import enum
 import os
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ssi.node.base import faults
-from ssi.node.base.processes import read_status, reap, start_of
+from ssi.node.base.processes import URGENT, read_status, reap, start_of
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
@@ -73,6 +74,8 @@ class Dump(Progress):
     """The verdict on the process, for CRIU."""
     failure: int = 0
     """The errno of CRIU's last failure."""
+    nices: dict[int, int] = dataclasses.field(default_factory=dict)
+    """The threads' own nice values, before CRIU lends its priority (native/criu/priorities.h)."""
 
     @property
     def fate(self) -> Fate:
@@ -145,6 +148,7 @@ class Dump(Progress):
 
     async def _prepare(self) -> Answer:
         try:
+            self.nices = _read_nices(self.pid)
             if self.prepare:
                 await self.prepare()
         except CannotMove as error:
@@ -200,6 +204,7 @@ class Dumps:
         dump.decide(STAYS)
         await dump.criu.wait_end()
         reap(dump.criu.pid)
+        _return_nices(dump)
         self.forget(dump)
 
     def forget(self, dump: Dump) -> None:
@@ -207,6 +212,19 @@ class Dumps:
         dump.decide(STAYS)
         del self._barrier.moves[dump.directory.name]
         shutil.rmtree(dump.directory, ignore_errors=True)
+
+
+def _read_nices(pid: int) -> dict[int, int]:
+    threads = map(int, os.listdir(f"/proc/{pid}/task"))
+    return {thread: os.getpriority(os.PRIO_PROCESS, thread) for thread in threads}
+
+
+def _return_nices(dump: Dump) -> None:
+    """Take back the priority that a killed CRIU has left to the threads."""
+    for thread, nice in dump.nices.items() if dump.fate != Fate.GONE else ():
+        with contextlib.suppress(ProcessLookupError):
+            if os.getpriority(os.PRIO_PROCESS, thread) == URGENT:
+                os.setpriority(os.PRIO_PROCESS, thread, nice)
 
 
 def find_tracer(pid: int) -> int:
