@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <sys/prctl.h>
 #include <sys/ptrace.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -188,6 +189,8 @@ int serve(int connection, pid_t pid, pid_t keeper)
 	spare(getpid());
 	(void)prctl(PR_SET_NAME, SERVER_NAME);
 	(void)setsid();
+	/* The process runs while its pages follow, so they must not keep others from running. */
+	(void)setpriority(PRIO_PROCESS, 0, 0);
 	send_pages(STDIN_FILENO, pid, keeper);
 	_exit(EXIT_SUCCESS);
 }

@@ -147,6 +147,7 @@ def test_whole(trio: Cluster) -> None:
 KILL_SENDER = """
 migrate -w 2 "$0" >/root/refused 2>&1 &
 export SSI_PROC=local
+renice -20 $$ >/dev/null
 until [ $(grep -ls "^TracerPid:.*[1-9]" /proc/[0-9]*/status | wc -l) -gt 1 ]; do
     kill -0 $! || break
 done

@@ -193,8 +193,8 @@ def passing_descriptor():
         wait_until(lambda: "TracerPid:\t0" not in status.read_text())
         child.step()
 
+    os.nice(-20)  # ahead of ssid and CRIU
     child = Child(steps())
-    os.nice(-20)
     child.move(child.step, close_after_freeze)
     print(child.step())
 

@@ -27,7 +27,7 @@ _KILLED = 1 << (signal.SIGKILL - 1)
 
 URGENT = -15
 """The nice value of work that must run ahead of a node's busy processes, because other processes
-wait for it: ssid, and the programs of a move (MOVE_NICE in native/criu/move.h)."""
+wait for it: ssid, and CRIU (MOVE_NICE in native/criu/move.h)."""
 
 MAX_START_TIME = 2**34 - 1
 """The largest result of start_of(): five years."""
@@ -61,12 +61,6 @@ def start_process(
             ],
             setsid=True,
         )
-
-
-def make_urgent(pid: int) -> int:
-    """Give a process that ssid has just started the nice value URGENT; return its PID."""
-    os.setpriority(os.PRIO_PROCESS, pid, URGENT)
-    return pid
 
 
 def reap(pid: int) -> bool:

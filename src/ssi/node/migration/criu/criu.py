@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
-from ssi.node.base.processes import URGENT, make_urgent, start_process
+from ssi.node.base.processes import URGENT, start_process
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.migration.criu.rewrite import find_port
 from ssi.node.porter.program import close_all
@@ -179,7 +179,8 @@ def dump(move: str, pid: int, directory: Path, mode: TransferMode) -> int:
         )  # fmt: skip
     finally:
         close_all(fds)
-    return make_urgent(started)
+    os.setpriority(os.PRIO_PROCESS, started, URGENT)
+    return started
 
 
 def restore(move: str, pid: int, *, lazy: bool = False) -> Program:

@@ -19,7 +19,7 @@ import struct
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.node.base.processes import read_status, make_urgent, reap, start_process
+from ssi.node.base.processes import read_status, reap, start_process
 from ssi.node.base.smallfiles import read_bytes, read_record, write_bytes
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
@@ -174,7 +174,7 @@ class Pagers:
             listener.listen()
             fds = [one.fileno() for one in (listener, connection, file)]
             argv = [ENTER, os.fspath(USERLAND), PROGRAM, *map(str, fds)]
-            process = Watched(make_urgent(start_process(argv, fds=fds)))
+            process = Watched(start_process(argv, fds=fds))
         pager = Pager(process, source, pid, sum(count for _, count in ranges))
         (DIRECTORY / move).write_bytes(wire.encode(pager))
         logger.info("move %s: %d pages of process %d follow", move, pager.pages, pid)
