@@ -99,6 +99,9 @@ pid_t keep_memory(pid_t pid)
 		(void)call(&task, SYS_wait4, (uint64_t)between, 0, __WALL, 0, 0);
 	}
 	end_calls(&task);
+	/* The keeper is the user's, and has inherited the priority that CRIU lends (priorities.h). */
+	if (keeper > 0)
+		(void)setpriority(PRIO_PROCESS, (id_t)keeper, 0);
 	return (pid_t)keeper;
 }
 
