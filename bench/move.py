@@ -205,7 +205,7 @@ def measure_frozen(cluster: Cluster, nice: int) -> float:
     cluster.run(1, "renice", str(nice), str(pid))
     moves = json.loads(cluster.python(1, MOVE, str(pid), told, str(REST_S)))
     cluster.run(1, "kill", "-9", str(pid))
-    return statistics.mean(frozen for _, frozen in moves)
+    return statistics.fmean(frozen for _, frozen in moves)
 
 
 def compare_busy(cluster: Cluster, rounds: int) -> None:
