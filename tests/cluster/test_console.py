@@ -99,16 +99,14 @@ def test_what_an_editor_writes_is_there_on_the_other_node(shell: Terminal, duo: 
 
 def test_the_node_knows_the_size_of_the_window(shell: Terminal) -> None:
     assert shell.run("stty size") == "30 100\n"
-    shell.resize(41, 132)
-    wait_until(lambda: shell.run("stty size") == "41 132\n", "the new size", timeout_s=10)
+    shell.check_resize(41, 132)
 
 
 def test_a_window_without_a_size_stays_attached(shell: Terminal) -> None:
     """A serial line has the size 0 by 0."""
     shell.resize(0, 0)
     assert shell.run("echo still") == "still\n"
-    shell.resize(25, 80)
-    wait_until(lambda: shell.run("stty size") == "25 80\n", "the new size", timeout_s=10)
+    shell.check_resize(25, 80)
 
 
 def test_who_detaches_is_not_missed_and_sees_the_past_on_return(

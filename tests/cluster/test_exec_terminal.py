@@ -20,8 +20,7 @@ def test_a_shell_has_all_that_a_terminal_is(trio: Cluster) -> None:
         shell.expect("# ")
         assert shell.run("tty").startswith("/dev/pts/")
         assert shell.run("stty size; echo $TERM; uname -n") == "30 100\nxterm-256color\nnode2\n"
-        shell.resize(41, 132)
-        wait_until(lambda: shell.run("stty size") == "41 132\n", "the new size", timeout_s=10)
+        shell.check_resize(41, 132)
         shell.type("sh -c 'echo slee''ping; exec sleep 1000'\r")
         shell.expect("sleeping")
         shell.type("\x03")

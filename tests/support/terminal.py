@@ -11,7 +11,7 @@ from typing import Any
 
 import pexpect
 
-from support.clusters import Cluster
+from support.clusters import Cluster, wait_until
 from support.person import Person
 
 APPEARS_S = 60
@@ -73,6 +73,14 @@ class Terminal:
     def resize(self, rows: int, columns: int) -> None:
         """Make the window another size."""
         self._child.setwinsize(rows, columns)
+
+    def check_resize(self, rows: int, columns: int) -> None:
+        """Resize the window after `run`, and wait until the shell's terminal has that size."""
+        # Before each prompt readline reads the size and writes it back, which may undo a resize.
+        self.expect(ASKS)
+        self.resize(rows, columns)
+        wanted = f"{rows} {columns}\n"
+        wait_until(lambda: self.run("stty size") == wanted, "the new size", timeout_s=10)
 
     def log_in(self, password: str = PASSWORD, *, change_to: str | None = None) -> None:
         """Log in as root at a fresh prompt, up to the shell's."""
