@@ -84,7 +84,10 @@ class Suspects:
         if not (self._arbiter.has_locks(witness) and self._arbiter.is_standing(node)):
             return None
         final = is_overdue or silence.ran_s >= 2 * self._running_s
-        match self._arbiter.with_rings(self._heard).judge(witness, node, final=final):
+        # A report from before the silence is about the forming of an earlier ring.
+        since_s = silence.at_s - silence.waited_s
+        heard = {one: each for one, each in self._heard.items() if self._spoke_s[one] >= since_s}
+        match self._arbiter.with_rings(heard).judge(witness, node, final=final):
             case Verdict.WAIT:
                 return None
             case Verdict.DEAD:
@@ -92,11 +95,12 @@ class Suspects:
             case Verdict.LOSE:
                 return Decision(witness, CUT_OFF)
             case Verdict.KILL:
-                return Decision(node, self._explain(witness, node, silence))
+                return Decision(node, self._explain(witness, silence, heard.get(node)))
 
-    def _explain(self, witness: int, node: int, silence: Silence) -> str:
+    def _explain(self, witness: int, silence: Silence, heard: frozenset[int] | None) -> str:
+        """Return the reason to kill a silent node, which has reported `heard` meanwhile."""
         if silence.ran_s < self._running_s:
             return f"the host did not run the node for {silence.waited_s:.0f} s"
-        if node in self._heard and witness not in self._heard[node]:
+        if heard is not None and witness not in heard:
             return CUT_OFF
         return f"the node hung: it ran for {silence.ran_s:.0f} s, and did not answer node{witness}"

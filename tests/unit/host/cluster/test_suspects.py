@@ -49,6 +49,17 @@ def test_only_the_time_in_which_a_node_ran_counts(look, after_s, why):
     assert why in decision.why
 
 
+@pytest.mark.parametrize(("count", "hung", "witness"), [(3, 3, 1), (2, 1, 2)])
+def test_an_old_report_does_not_make_a_hang_a_split(count, hung, witness):
+    """A node's last report may come after its new ring."""
+    suspects, others = make(count), frozenset(range(1, count + 1)) - {hung, witness}
+    suspects.report(hung, others, {}, 0)
+    reports = (suspects.report(witness, others, {hung: IDLE}, half / 2) for half in range(20, 99))
+    [decision] = next(filter(None, reports))
+    assert decision.node == hung
+    assert "hung" in decision.why
+
+
 def test_a_silent_joiner_only_leaves_the_ring():
     assert watch_third(lambda _: IDLE, joiners={3}) == (3, Decision(3, None))
 
