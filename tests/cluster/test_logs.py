@@ -83,7 +83,8 @@ def test_ends_when_nobody_reads_any_more(trio: Cluster) -> None:
     assert len(done.stdout.splitlines()) == 1
 
 
-CHATTER = 'i=0; while [ $i -lt 3000 ]; do echo "chatter $i of a daemon"; i=$((i+1)); done >>{}'
+CHATTER = "seq 3000 | sed 's/.*/chatter & of a daemon/' >>{}"
+"""Writes all lines at once: the limit is a rate, and a shell's loop is slow on a busy host."""
 
 
 def test_a_daemon_that_says_too_much_is_cut(trio: Cluster) -> None:
