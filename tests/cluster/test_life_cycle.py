@@ -249,7 +249,7 @@ def test_a_group_is_found_after_its_home_was_away(trio: Cluster, lost: str) -> N
 LEASES = """
 import fcntl, os, signal, sys
 with open("/mnt/opens", "w") as script:
-    script.write("#!/bin/sh\\necho opened >/dev/tty\\n")
+    script.write(f"#!/bin/sh\\n{sys.argv[1]}\\n")
 os.chmod("/mnt/opens", 0o755)
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
 fcntl.fcntl(os.open("/mnt/opens", os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_WRLCK)
@@ -263,7 +263,7 @@ AT_A_TERMINAL = "import pty; pty.spawn(['sh', '-c', 'echo $$; onnode 2 /mnt/open
 
 def test_a_command_opens_its_terminal_before_ssid_knows_of_its_start(trio: Cluster) -> None:
     trio.run(2, "mount", "-t", "tmpfs", "leases", "/mnt")
-    lease = trio.start(2, "python3", "-c", LEASES)
+    lease = trio.start(2, "python3", "-c", LEASES, "echo opened >/dev/tty")
     assert lease.stdout
     lease.stdout.readline()
     shell = trio.start(1, "python3", "-c", AT_A_TERMINAL)
@@ -276,6 +276,23 @@ def test_a_command_opens_its_terminal_before_ssid_knows_of_its_start(trio: Clust
     said = shell.communicate()[0]
     trio.run(2, "umount", "/mnt")
     assert said == b"opened\r\n0\r\n"
+
+
+def test_a_command_is_sent_home_before_ssid_knows_of_its_start(trio: Cluster) -> None:
+    trio.run(2, "mount", "-t", "tmpfs", "leases", "/mnt")
+    lease = trio.start(2, "python3", "-c", LEASES, "exec sleep 1000")
+    lease.stdout.readline()
+    shell = trio.start(1, "sh", "-c", "onnode 2 /mnt/opens & echo $$ $!; wait $!; echo $?")
+    stand_in, pid = shell.stdout.readline().decode().split()
+    lease.stdout.readline()
+    assert run_in_ramdisk(trio, 2, f"kill -STOP {stand_in}").status == 0
+    lease.communicate()
+    resume = f"(sleep 5; kill -CONT {stand_in}) </dev/null >/dev/null 2>&1 &"
+    assert run_in_ramdisk(trio, 2, resume).status == 0
+    move(trio, pid, 1)
+    trio.run(3, "kill", pid)
+    assert shell.communicate()[0] == b"143\n"
+    trio.run(2, "umount", "/mnt")
 
 
 CONNECTS = """

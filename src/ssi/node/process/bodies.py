@@ -257,6 +257,14 @@ class Bodies(Driver[Body]):
         self._watch_below(body.pid)
         self.apply(body, life.on_begin, _start(body.pid))
 
+    async def find_started(self, pids: Sequence[int]) -> Body | None:
+        """Return the first body among `pids`; a command runs before ssid hears of its start."""
+        starting = [body for body in self if body.phase is Phase.STARTING]
+        await self.wait_for(
+            lambda: any(map(self.find, pids)) or not any(body.is_new for body in starting)
+        )
+        return next(filter(None, map(self.find, pids)), None)
+
     async def wait_end(self, body: Body) -> None:
         """Wait for the end of a body that has not begun."""
         await self.wait_for(lambda: body.status is not None)

@@ -26,7 +26,7 @@ from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type, en
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.device import Device, Result, Wanted
 from ssi.node.process.jobcontrol import has_members, parent_of, refuses, session_of, stop_for
-from ssi.node.process.lifecycle.body import Body, Phase, on_lend
+from ssi.node.process.lifecycle.body import Body, on_lend
 from ssi.node.process.messages import OrderGhost
 from ssi.node.process.orders import BACKGROUND, Order
 from ssi.node.process.orders import Flag as OrderFlag
@@ -237,17 +237,12 @@ class RemoteFiles:
 
     async def _find_above(self, pid: int) -> Body | None:
         """Return the body that process `pid` of the same session is, or descends from."""
-        bodies, session = self._bodies, session_of(pid)
+        session = session_of(pid)
         line = []
         while pid and session_of(pid) == session:
             line.append(pid)
             pid = parent_of(pid)
-        # A command runs before its parent has told ssid of the start.
-        starting = [body for body in bodies if body.phase is Phase.STARTING]
-        await bodies.wait_for(
-            lambda: any(map(bodies.find, line)) or not any(body.is_new for body in starting)
-        )
-        return next(filter(None, map(bodies.find, line)), None)
+        return await self._bodies.find_started(line)
 
     def release(self, handle: int) -> None:
         """Record that one descriptor of this handle is closed."""
