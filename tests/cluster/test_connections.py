@@ -104,6 +104,7 @@ while True:
 """
 
 # Sends requests until its input ends; prints each new node that answers, then the lost requests.
+# A request whose answer comes late, after a slow move, is not lost.
 ASKS = """
 import select, socket, sys
 line = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET, socket.SOCK_DGRAM)
@@ -118,19 +119,20 @@ while not said:
     except OSError:
         pass
 line.settimeout(2)
-count, lost, node = 0, 0, b""
+count, answered, node = 0, set(), b""
 while not select.select([sys.stdin], [], [], 0.01)[0]:
     count += 1
     line.send(b"%d" % count)
     try:
-        while (said := line.recv(100).split())[0] != b"%d" % count:
-            pass
+        while count not in answered:
+            said = line.recv(100).split()
+            answered.add(int(said[0]))
         if said[1] != node:
             node = said[1]
             print(node.decode(), flush=True)
     except OSError:
-        lost += 1
-print(lost)
+        pass
+print(len(set(range(1, max(answered))) - answered))
 """
 
 # Makes a connection after the other, until its input ends; says how many. None may be refused.
