@@ -17,6 +17,8 @@ PYTEST := $(VENV)/bin/python -P -m pytest
 RUN_TESTS := $(VENV)/bin/python -P tools/run_tests.py
 # Clusters wait more than they compute: four at once keep two CPUs busy.
 WORKERS ?= 4
+# The soak keeps its nodes busy: beside other clusters it takes several times as long.
+SOAK := tests/cluster/test_soak.py
 SEED ?= 1
 # The soak test sees a slow leak only after an hour.
 MINUTES ?= 65
@@ -90,7 +92,7 @@ check-slow: setup
 
 soak: setup
 	bin/ssi build all
-	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) $(PYTEST) -qs tests/cluster/test_soak.py
+	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) $(PYTEST) -qs $(SOAK)
 
 fuzz: $(STAMP)
 	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz
@@ -105,7 +107,8 @@ test: setup
 	bin/ssi doctor || true
 	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/simulation tests/fuzz tests/install
 	bin/ssi build all
-	$(RUN_TESTS) tests/cluster -m 'not slow' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
+	$(RUN_TESTS) $(SOAK) --durations=1
+	$(RUN_TESTS) tests/cluster --ignore=$(SOAK) -m 'not slow' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
 
 # -- installing --------------------------------------------------------------------------------
 
