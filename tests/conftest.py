@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A time limit that holds in every phase of a test, and a record of the host's pauses."""
+"""Time limits for each phase of a test and for long tests, and a record of the host's pauses."""
 
 from __future__ import annotations
 
+import os
 import signal
+import time
 from pathlib import Path
 
 import pytest
@@ -22,6 +24,14 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
     config.pluginmanager.register(Pauses(config))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    """Skip a long test after LONG_TESTS_UNTIL, in seconds since the epoch; .ci/run sets it."""
+    until = float(os.environ.get("LONG_TESTS_UNTIL", "inf"))
+    if item.get_closest_marker("long") and time.time() > until:
+        pytest.skip(f"no time is left for the long tests of {item.path.name}")
 
 
 LIMIT = pytest.StashKey[object]()

@@ -9,6 +9,7 @@ prints why.
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -30,6 +31,7 @@ def main(directory: str, *options: str) -> int:
         return status
     # Whole files, as some tests build on earlier tests. With -x, later files have not run yet.
     files = sorted({test.partition("::")[0] for test in excuses})
+    os.environ.pop("LONG_TESTS_UNTIL", None)  # a test that has failed must not be skipped
     status = subprocess.call([*PYTEST, *options, *([directory] if "-x" in options else files)])
     for test, excuse in excuses.items():
         print(f"Run a second time: {test}: {excuse}")

@@ -9,6 +9,8 @@ import pytest
 
 from support.clusters import Cluster, Ssi, started, wait_until
 
+pytestmark = pytest.mark.long
+
 
 def ring(cluster: Cluster, *nodes: int) -> None:
     """Wait until exactly `nodes` form one ring."""

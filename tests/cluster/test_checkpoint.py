@@ -448,6 +448,7 @@ def test_files_that_are_others_by_now(trio: Cluster) -> None:
     assert not counting.is_there()
 
 
+@pytest.mark.long
 def test_when_the_daemon_is_killed_it_goes_on(trio: Cluster) -> None:
     counting = count(trio, 1, "daemon")
     counting.save(2, "/srv/daemon", "-k")
@@ -462,6 +463,7 @@ def test_when_the_daemon_is_killed_it_goes_on(trio: Cluster) -> None:
     assert trio.run(3, "cat", "/srv/daemon.end") == "137\n"
 
 
+@pytest.mark.long
 def test_over_the_end_of_the_cluster(ssi: Ssi) -> None:
     with started(ssi, 2, "-m", "256") as cluster:
         prepare(cluster)

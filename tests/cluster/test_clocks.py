@@ -10,6 +10,8 @@ import pytest
 
 from support.clusters import Cluster, Ssi, started, wait_until
 
+pytestmark = pytest.mark.long
+
 NEAR_S = 0.5
 """What a command takes to say the time is within it."""
 

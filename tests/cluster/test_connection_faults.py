@@ -12,6 +12,8 @@ from support.clusters import Cluster, Ssi, wait_until
 from support.deaths import crash_at, die_at
 from support.talks import ADDRESSES, PROGRAM, ask, started_for_talks
 
+pytestmark = pytest.mark.long
+
 NODES = (1, 2, 3)
 PORTS = itertools.count(7100)
 RESET = "ConnectionResetError"

@@ -12,6 +12,8 @@ import pytest
 from support.clusters import Cluster, Ssi, started, wait_until
 from support.terminal import FIRST_PASSWORD, PASSWORD, Terminal, attached
 
+pytestmark = pytest.mark.long
+
 LOST = 69
 
 BEGIN_AGAIN = """

@@ -77,6 +77,7 @@ def test_two_at_once(trio: Cluster) -> None:
 
 
 @pytest.mark.parametrize("survivors", [(), *slowly((2,))])
+@pytest.mark.long
 def test_a_crash_of_all_is_repaired_at_the_next_start(ssi: Ssi, survivors: tuple[int, ...]) -> None:
     with started(ssi, 3) as cluster:
         number = str(cluster.number)
@@ -186,6 +187,7 @@ end
 """
 
 
+@pytest.mark.long
 def test_a_slow_fence_agent_spares_the_next_boot(trio: Cluster) -> None:
     def count(text: str) -> int:
         return (trio.logs / "supervisor.log").read_text().count(text)

@@ -23,6 +23,8 @@ from support.clusters import (
     wait_until,
 )
 
+pytestmark = pytest.mark.long
+
 CVIP = "<cvip><ip_addr>{}</ip_addr></cvip>\n"
 
 # Python loads a codec, and an import inside a function, only when the line runs.

@@ -20,6 +20,8 @@ from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.fifos import Actor, Doing, Refused, acting
 from support.terminal import PASSWORD, attached
 
+pytestmark = pytest.mark.long
+
 LOOK = """
 import json, os, stat, sys
 found = {}

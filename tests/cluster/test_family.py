@@ -391,6 +391,7 @@ def test_pipes_to_children_are_where_the_children_are(trio: Cluster) -> None:
     check_empty(trio)
 
 
+@pytest.mark.long
 def test_a_node_dies(trio: Cluster) -> None:
     """If a child's node dies, the parent is told. If the parent's dies, children are orphans."""
     parent = Parent(trio)
@@ -412,6 +413,7 @@ def test_a_node_dies(trio: Cluster) -> None:
     parent.end()
 
 
+@pytest.mark.long
 def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
     """While the home is down a child only follows its parent. Later its new ghost reports."""
     trio.restore(1, 2, 3)

@@ -9,6 +9,8 @@ import pytest
 
 from support.clusters import COMMAND_S, Ssi
 
+pytestmark = pytest.mark.long
+
 ODD_HOME = """\
 set -e
 mkdir -p "$HOME/.ssiuml" "$XDG_RUNTIME_DIR" "$TMPDIR"

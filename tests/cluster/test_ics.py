@@ -10,6 +10,8 @@ import pytest
 
 from support.clusters import Cluster, kill_daemon, wait_until
 
+pytestmark = pytest.mark.long
+
 STRANGER = """
 import json, random, socket, ssl
 

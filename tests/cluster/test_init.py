@@ -9,6 +9,8 @@ import pytest
 
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 
+pytestmark = pytest.mark.long
+
 SERVICE = "/usr/local/sbin/service-of-test"
 RUNS = "/var/tmp/runs"
 EVENTS = "/var/tmp/events"

@@ -18,6 +18,8 @@ import pytest
 from support.clusters import Cluster, Ssi, started, wait_until
 from support.marks import slowly
 
+pytestmark = pytest.mark.long
+
 NUMBER = 10777
 INTERRUPTED = 130
 PHASES = ("booting", "init", "ring", "locks", "mounted", "ready")

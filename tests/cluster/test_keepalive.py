@@ -182,6 +182,7 @@ def test_the_registering_node_dies_in_any_phase(trio: Cluster, role: str) -> Non
     trio.run(min(trio.nodes()), "spawndaemon", "-k", "-d", "/usr/local/sbin/kept")
 
 
+@pytest.mark.long
 def test_a_running_process_is_adopted(trio: Cluster) -> None:
     path = configure(trio, "one")
     trio.run(
@@ -223,6 +224,7 @@ def test_a_program_makes_a_daemon_of_itself(trio: Cluster) -> None:
     assert wait_running(trio, "one")[1] != pid
 
 
+@pytest.mark.long
 def test_only_what_floats_is_moved(trio: Cluster) -> None:
     register(trio, "pinned", "-F", "1")
     pid = str(wait_running(trio, "pinned")[1])
@@ -285,6 +287,7 @@ def test_one_that_never_runs_is_given_up(trio: Cluster) -> None:
     wait_until(lambda: slot(trio, "no")["state"] == "down", "and once more")
 
 
+@pytest.mark.long
 def test_one_on_each_node(trio: Cluster) -> None:
     def nodes() -> list[int]:
         return sorted(slot["node"] for slot in slots(trio) if slot["state"] == "ok")
@@ -299,6 +302,7 @@ def test_one_on_each_node(trio: Cluster) -> None:
     assert slots(trio) == []
 
 
+@pytest.mark.long
 def test_a_node_leaves_in_order(trio: Cluster) -> None:
     register(trio, "one", "-F", "3")
     trio.run(1, "clusternode_shutdown", "3")

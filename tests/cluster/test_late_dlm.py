@@ -3,7 +3,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.clusters import Ssi, run_in_ramdisk, started, wait_until
+
+pytestmark = pytest.mark.long
 
 FENCED = "fence status 3 receive"
 

@@ -13,6 +13,8 @@ from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.marks import slowly
 
+pytestmark = pytest.mark.long
+
 PROGRAM = TOP / "tests/programs/lazy.py"
 MIB = 64
 MANY_MIB = 150

@@ -13,6 +13,8 @@ import pytest
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
 from support.marks import slowly
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def pair(ssi: Ssi) -> Iterator[Cluster]:

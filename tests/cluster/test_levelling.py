@@ -13,6 +13,8 @@ from support.clusters import Cluster, kill_daemon, wait_until
 from support.marks import slowly
 from support.packages import install_packages
 
+pytestmark = pytest.mark.long
+
 BURN = "while :; do :; done"
 
 WORK = """

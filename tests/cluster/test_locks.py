@@ -97,6 +97,7 @@ class Holder:
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.long
 def test_it_keeps_its_lock(trio: Cluster, kind: str) -> None:
     holder = Holder(trio, kind)
     assert holder.try_there(3, kind) == []

@@ -13,6 +13,8 @@ import pytest
 
 from support.clusters import Cluster, Ssi, started, wait_until
 
+pytestmark = pytest.mark.long
+
 
 def rows(cluster: Cluster, *words: str) -> list[dict[str, Any]]:
     """Return the output of `ssi logs` for `cluster`."""

@@ -12,6 +12,8 @@ import pytest
 from support.clusters import Cluster, Ssi, started, wait_until
 from support.terminal import PASSWORD, Terminal, attached
 
+pytestmark = pytest.mark.long
+
 USER = "mole"
 INTERRUPTED = 130
 FAILED = 255

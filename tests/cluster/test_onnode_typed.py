@@ -12,6 +12,8 @@ import pytest
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.terminal import PASSWORD, Terminal, attached
 
+pytestmark = pytest.mark.long
+
 PROMPT = r"root@node1:[^ ]*# "
 
 

@@ -10,6 +10,8 @@ import pytest
 from support.clusters import Cluster
 from support.programs import install
 
+pytestmark = pytest.mark.long
+
 RANGE = 1 << 15
 
 

@@ -122,6 +122,7 @@ def test_daemons_are_killed_while_it_flows(shared: Cluster, name: str) -> None:
         assert refused(lambda: home.do("open", name)) == "ENOENT"
 
 
+@pytest.mark.long
 def test_a_queue_outlives_its_node(shared: Cluster, name: str) -> None:
     """The queue outlives its heir, too, with every change that the two nodes had acknowledged."""
     removed, mine = name + "removed", name + "mine"

@@ -5,8 +5,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from support.clusters import Cluster, Result, kill_daemon, wait_until
 from support.programs import render_sleep
+
+pytestmark = pytest.mark.long
 
 
 def table(cluster: Cluster) -> dict[int, dict[str, Any]]:

@@ -11,6 +11,8 @@ import pytest
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
 from support.packages import install_packages
 
+pytestmark = pytest.mark.long
+
 ONCE = {"cron", "mosquitto", "nginx", "redis-server", "webhook"}
 
 JOB = "* * * * * root date >>/root/job\n"

@@ -12,6 +12,8 @@ import pytest
 from support.clusters import Cluster, Ssi, started, wait_until
 from support.terminal import PASSWORD, attached
 
+pytestmark = pytest.mark.long
+
 DOWN_S = 90
 
 

@@ -108,6 +108,7 @@ def test_a_signal_tells_who_sent_it(trio: Cluster, alices: Target) -> None:
         assert alices.next_line() == f"{int(signal.SIGRTMIN)} {sender} {ALICE}\n"
 
 
+@pytest.mark.long
 def test_who_may_send_is_the_kernels_rule(trio: Cluster) -> None:
     """The same matrix on the process's own node, where the kernel judges, and from another."""
     for owners in ((ROOT,) * 3, (ALICE,) * 3, (ALICE, ROOT, ROOT), (ROOT, ALICE, ALICE)):

@@ -295,6 +295,7 @@ def test_its_home_dies(trio: Cluster, key: int) -> None:
             assert refused(lambda: two.do("shmget", key, 4096, 0)) == "ENOENT"
 
 
+@pytest.mark.long
 def test_another_node_dies(trio: Cluster, key: int) -> None:
     with using(trio, 1, 3) as [home, other]:
         memory = home.do("shmget", key, 4096)
@@ -308,6 +309,7 @@ def test_another_node_dies(trio: Cluster, key: int) -> None:
         wait_until(lambda: not list_files(trio), "it is gone")
 
 
+@pytest.mark.long
 def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
     with using(trio, 3) as [home], using(trio, 2) as [two]:
         memory = home.do("shmget", key, 4096)

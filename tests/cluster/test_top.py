@@ -14,6 +14,8 @@ from support.clusters import Cluster, Ssi, answers, kill_daemon, started, wait_u
 from support.monitors import Display, start_sleeper
 from support.talks import read_line
 
+pytestmark = pytest.mark.long
+
 NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 
 

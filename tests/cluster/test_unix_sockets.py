@@ -505,6 +505,7 @@ def count_fds(cluster: Cluster, node: int) -> int:
     return max(map(int, cluster.try_run(node, "sh", "-c", COUNT_FDS, ramdisk=True).out.split()))
 
 
+@pytest.mark.long
 def test_what_led_to_and_from_sockets_that_are_closed_ends(
     shared: Cluster, apart: tuple[Actor, Actor], path: str
 ) -> None:
@@ -589,6 +590,7 @@ def fails(doing: Doing) -> int:
     return caught.value.number
 
 
+@pytest.mark.long
 def test_the_clients_node_dies(trio: Cluster, path: str) -> None:
     with acting(trio, 1, 3) as [server, client]:
         listening = server.do("bind", path, "stream", 0)

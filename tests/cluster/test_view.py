@@ -3,7 +3,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.clusters import Cluster, wait_until
+
+pytestmark = pytest.mark.long
 
 
 def views(cluster: Cluster) -> set[tuple[int, tuple[int, ...], int]]:

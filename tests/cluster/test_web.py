@@ -21,6 +21,8 @@ from support.clusters import Cluster, Ssi, started, wait_until
 from support.monitors import browsing, serving_web, start_sleeper
 from support.tree import find_tool
 
+pytestmark = pytest.mark.long
+
 WITHIN_MS = 60_000
 
 HIDE = """(value) => {

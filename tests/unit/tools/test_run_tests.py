@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""tools/run_tests.py with a real pytest, whose one test fails only the first time."""
+"""tools/run_tests.py with a real pytest: which tests run twice, and which are skipped."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -23,15 +24,43 @@ def test_once():
         raise AssertionError("not within 60 s: the answer")
 """
 
+LONG = """\
+import pytest
+def test_short():
+    pass
+@pytest.mark.long
+def test_long():
+    raise AssertionError
+"""
+
+
+def run_tests(directory, tests, long_until=float("inf")):
+    shutil.copy(TOP / "tests/conftest.py", directory)
+    (directory / "test_once.py").write_text(tests)
+    variables = {"PYTHONPATH": str(TOP / "tests"), "LONG_TESTS_UNTIL": str(long_until)}
+    return subprocess.run(
+        [sys.executable, TOP / "tools/run_tests.py", ".", "-xra"], cwd=directory, text=True,
+        env={**os.environ, **variables}, capture_output=True, check=False,
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(("late_s", "status"), [(-600, 1), (1, 0)])
+def test_a_long_test_is_skipped_when_the_time_is_over(tmp_path, late_s, status):
+    done = run_tests(tmp_path, LONG, time.time() - late_s)
+    assert done.returncode == status, done
+    assert "1 passed" in done.stdout
+    assert ("no time is left for the long tests of test_once.py" in done.stdout) == (not status)
+
+
+def test_a_second_run_skips_no_long_test(tmp_path):
+    done = run_tests(tmp_path, ONCE.format(pause_s=6) + LONG, time.time())
+    assert done.returncode == 1, done
+    assert "FAILED test_once.py::test_long" in done.stdout
+
 
 @pytest.mark.parametrize(("pause_s", "status"), [(0, 1), (6, 0)])
 def test_only_a_pause_of_the_host_earns_a_second_run(tmp_path, pause_s, status):
-    shutil.copy(TOP / "tests/conftest.py", tmp_path)
-    (tmp_path / "test_once.py").write_text(ONCE.format(pause_s=pause_s))
-    done = subprocess.run(
-        [sys.executable, TOP / "tools/run_tests.py", ".", "-x"], cwd=tmp_path, text=True,
-        env={**os.environ, "PYTHONPATH": str(TOP / "tests")}, capture_output=True, check=False,
-    )  # fmt: skip
+    done = run_tests(tmp_path, ONCE.format(pause_s=pause_s))
     assert done.returncode == status, done
     assert ("Run a second time: test_once.py::test_once: the host" in done.stdout) == (not status)
 
