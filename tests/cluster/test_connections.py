@@ -66,7 +66,8 @@ while said := line.recv(65536):
     line.sendall(said)
 """
 
-# Sends at full speed until its input ends; prints how many bytes have come back, all correct.
+# Sends at full speed until its input ends; says when a megabyte has come back, and at the end how
+# many bytes have, all correct.
 FLOODS = (
     CONNECTED
     + """
@@ -85,6 +86,8 @@ thread.start()
 while said := line.recv(65536):
     start = came % len(block)
     assert (block + block)[start : start + len(said)] == said, came
+    if came < 1 << 20 <= came + len(said):
+        print("flows", flush=True)
     came += len(said)
 thread.join()
 assert came == sent[0], (came, sent[0])
@@ -240,6 +243,7 @@ def test_at_full_speed(trio: Cluster, address: str) -> None:
     with trio.start(1, *PYTHON, ECHOES, "7003") as server:
         pid = read_line(server)
         client = trio.start(3, *PYTHON, FLOODS, address, "7003")
+        assert read_line(client) == "flows"
         for node in (2, 3, 1):
             trio.run(1, "migrate", str(node), pid)
         said, _ = client.communicate(b"\n", timeout=100)
