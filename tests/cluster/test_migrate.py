@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import itertools
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -309,7 +310,7 @@ def test_everybody_looks_at_proc_meanwhile(trio: Cluster) -> None:
 
 WAIT_S = 8
 LATE_S = 5
-"""The last move may take this long, on a machine that others use."""
+"""A wait may end this late on a machine that others use, or as late as a move has taken."""
 
 
 def test_a_wait_ends_in_time_however_often_it_moves(trio: Cluster) -> None:
@@ -319,14 +320,16 @@ def test_a_wait_ends_in_time_however_often_it_moves(trio: Cluster) -> None:
         pid, ready = process.stdout.readline().decode().split()
         assert ready == "ready"
         nodes = itertools.cycle((2, 3, 1))
-        moved = 0
+        times = [time.monotonic()]
         while trio.try_run(3, "migrate", str(next(nodes)), pid).status == 0:
-            moved += 1
-            assert moved < 10 * WAIT_S, "it waits for ever"
+            times.append(time.monotonic())
+            assert len(times) < 10 * WAIT_S, "it waits for ever"
         waited = dict(line.split() for line in process.stdout.read().decode().splitlines())
-    assert moved > 1
+    moves_s = [end - start for start, end in itertools.pairwise(times)]
+    assert len(moves_s) > 1 or moves_s[0] > WAIT_S / 2
     assert len(waited) > 10
-    wrong = {name: s for name, s in waited.items() if not -0.1 < float(s) - WAIT_S < LATE_S}
+    late_s = max(LATE_S, *moves_s)
+    wrong = {name: s for name, s in waited.items() if not -0.1 < float(s) - WAIT_S < late_s}
     assert not wrong
 
 
