@@ -167,6 +167,33 @@ def test_the_end_of_an_orphan_that_has_replaced_its_stand_in(trio: Cluster) -> N
     assert python(trio, ORPHANED) == ["node3"]
 
 
+# A child on node 2 keeps the shell's stand-in there, which the shell then replaces.
+FOLLOWS = """
+onnode 2 sleep 1000 <&- >&- 2>&- &
+until onnode 2 test /run/ssi/proc/$!/exe -ef /bin/sleep; do :; done
+migrate 2 $$
+"""
+
+
+def test_a_leader_that_has_replaced_its_stand_in_outlives_a_visit(trio: Cluster) -> None:
+    script = FOLLOWS + "onnode 3 sh -c 'onnode 2 hostname; :'; kill $!; echo alive"
+    assert trio.run(1, "setsid", "-w", "sh", "-c", script) == "node2\nalive\n"
+
+
+def test_a_leader_follows_a_member_that_has_replaced_its_stand_in(trio: Cluster) -> None:
+    script = 'set -m; (sh -c "$0"; migrate 2 $BASHPID; hostname; :) & wait $!'
+    assert trio.run(1, "bash", "-c", script, FOLLOWS + "kill $!") == "node2\n"
+
+
+def test_commands_end_and_start_after_the_visitors_stand_in_is_killed(trio: Cluster) -> None:
+    script = "onnode 2 sh -c 'echo $PPID; read _; exit 7'; echo $?"
+    shell = trio.start(1, "setsid", "-w", "sh", "-c", script)
+    stat = f"/proc/{int(shell.stdout.readline())}/stat"
+    assert run_in_ramdisk(trio, 2, f"kill -KILL $(cut -d ' ' -f 4 {stat})").status == 0
+    assert shell.communicate(b"\n", timeout=TIMEOUT_S)[0] == b"7\n"
+    assert trio.run(1, "onnode", "2", "hostname") == "node2\n"
+
+
 def leave_member(cluster: Cluster, script: str) -> str:
     """Run `script` as a group's leader, which leaves a sleep on node 2; return the group."""
     job = f'set -m; {script} & group=$!; wait $group; echo "$group"'

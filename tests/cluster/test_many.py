@@ -17,7 +17,7 @@ logger = logging.getLogger(__name__)
 
 COUNTS = """\
 ghosts=$(ls /run/ssi/ghosts | wc -l) bodies=$(ls /run/ssi/bodies | wc -l)
-standins=$(ls /run/ssi/standins | grep -vc '^visitors$')
+standins=$(ls /run/ssi/standins | grep -vc '^visitors')
 for process in /proc/[0-9]*; do
     words=$(tr '\\0' ' ' <$process/cmdline 2>/dev/null)
     case $words in

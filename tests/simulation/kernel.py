@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A model of a node's kernel, of its launcher, and of the ghost's program (native/bin/onnode.c)."""
+"""A model of a node's kernel, and of the ghost's program (native/bin/onnode.c)."""
 
 from __future__ import annotations
 
 import asyncio
 import collections
+import contextvars
 import itertools
 import signal
 import struct
@@ -19,14 +20,16 @@ MEMBER = PID + 1
 """A child that the process leaves behind in its group."""
 STOPPED = signal.SIGSTOP << 8 | 0x7F
 
+current = contextvars.ContextVar("ssid")
 _ticks = itertools.count(1)
 
 
 class Process:
     """A copy of the process, its ghost, or its child. A signal is a number of its own."""
 
-    def __init__(self, node, pid=PID, *, job=None, is_held=False):
+    def __init__(self, node, pid=PID, *, parent=None, job=None, is_held=False):
         self.node, self.world, self.pid, self.job = node, node.world, pid, job
+        self.parent = parent
         self.start_time = next(_ticks)
         self.status = None
         self.is_ghost = self.is_stopped = False
@@ -37,7 +40,7 @@ class Process:
         self.pending = []
         self.line = None
         self.received = set()
-        assert pid not in node.processes, f"node{node.number} has two processes {pid}"
+        assert not node.has(pid), f"node{node.number} has two processes {pid}"
         node.processes[pid] = self
         self.world.changes.notify()
 
@@ -47,8 +50,7 @@ class Process:
 
     def _report(self, status):
         if self.job:
-            self.node.jobs[self.job] = self.pid, status
-            self.node.tell_ssid(lambda ssid: ssid.stand_ins.on_change(self.job, status))
+            self.parent.report(self.job, self.pid, status)
         self.world.changes.notify()
 
     def end(self, status):
@@ -128,7 +130,7 @@ class Process:
             self.is_ghost, self.is_held = False, True
             self.pending[:0] = untaken.values()
             self._hang_up()
-            if not (self.node.ssid and self.node.ssid.arrivals):
+            if not ((ssid := self.node.ssid) and ssid.moves and ssid.moves.arrivals):
                 self.end(signal.SIGKILL)
             self.world.changes.notify()
 
@@ -161,57 +163,3 @@ class Line:
 
     def warn(self, _):
         pass
-
-
-class StandIns:
-    """The stand-ins and the launcher as one parent of all bodies."""
-
-    def __init__(self, ssid):
-        self._ssid, self._jobs = ssid, ssid.node.jobs
-        self.pids = set()
-        self.pid = 0
-
-    def __contains__(self, _):
-        return False
-
-    async def take_over(self):
-        await self._ssid.world.pause()
-
-    async def use(self, *_):
-        await self._ssid.world.pause()
-
-    def parent_of(self, *_):
-        return self
-
-    def devices_of(self, _):
-        return HOME
-
-    def find(self, *_):
-        return None
-
-    end_unused = leave = note_start = find
-
-    def job_of(self, key):
-        if (job := self._jobs.get(key)) and not (job[1] is None or is_final(job[1])):
-            return job[0], None
-        return job
-
-    def change_of(self, key):
-        return self._jobs[key][1]
-
-    def forget(self, key):
-        with self._ssid.effect():
-            if (self.job_of(key) or (0, None))[1] is not None:
-                del self._jobs[key]
-
-    async def start(self, key, program, *_):
-        with self._ssid.effect():
-            if key not in self._jobs:
-                self._jobs[key] = PID, None
-                copy = Process(self._ssid.node, job=key, is_held=True)
-                if program.argv:
-                    self._ssid.world.starts += 1
-                    assert self._ssid.world.starts == 1, "the command has been started twice"
-                    copy.thaw()
-        await asyncio.sleep(0)
-        return PID

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Models of CRIU, and of the code around `Handover.run`: departures.py and arrivals.py."""
+"""Models of CRIU, and of the code around `Handover` and `Reception`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import dataclasses
 import errno
 import signal
 import types
+from pathlib import Path
 
 from simulation.kernel import HOME, PID, Process
 from ssi.common import wire
@@ -17,12 +18,15 @@ from ssi.node.cluster.ics.ics import Request
 from ssi.node.migration.criu.barrier import Verdict
 from ssi.node.migration.criu.watched import Fate
 from ssi.node.migration.move import dumps, messages
-from ssi.node.migration.move.arrivals import ask_verdict
+from ssi.node.migration.move.arrival import Arrival
 from ssi.node.migration.move.departure import RECORD, Departure, Plan, Stage
 from ssi.node.migration.move.handover import Handover
-from ssi.node.migration.move.protocol import Course
+from ssi.node.migration.move.protocol import Course, TargetStep
+from ssi.node.migration.move.reception import Reception
 from ssi.node.process.lifecycle.body import Phase, on_drop, on_freeze
 from ssi.node.process.lifecycle.ghost import Kind
+from ssi.node.process.lifecycle.table import Entry
+from ssi.node.process.standins import Place
 from ssi.node.userland.launcher import Program
 
 
@@ -95,17 +99,6 @@ class Dump:
             self.process.become_ghost(self.target)
 
 
-class Arrival:
-    def __init__(self, request, source):
-        self.spec, self.move, self.source = request, request.move, source
-        self.body = self.settling = self.ending = None
-        self.is_ready = False
-
-    async def wait_settled(self):
-        if self.settling:
-            await asyncio.wait([self.settling])
-
-
 class Moves:
     """One ssid's moves. `node.dump` and `node.ready` are what a restart finds."""
 
@@ -115,11 +108,10 @@ class Moves:
         family = Nothing(rpc=ssid.rpc, locator=ssid.locator)
         self._handover = Handover(family, Nothing(), Nothing(follow=Nothing().wait))
         self._departures = {}
-        self._ready = asyncio.Event()
+        self._reception = Reception(ssid.rpc, ssid, self._restore, self._end)
+        self._ready, self.arrivals = self._reception.ready, self._reception.all
         ssid.serve(
             Restore.answered_by(self._answer_restore),
-            messages.AwaitReady.answered_by(self._answer_ready),
-            messages.EndArrival.answered_by(self._answer_end),
             messages.AwaitVerdict.answered_by(self._answer_verdict),
         )
 
@@ -127,8 +119,10 @@ class Moves:
         node, bodies = self._node, self._bodies
         if arrival := node.ready:
             body = bodies.get(arrival.spec.ghost)
-            arrival = node.ready = self._add(arrival.spec, arrival.source)
-            arrival.body, arrival.is_ready = body if body and body.is_new else None, True
+            arrival = node.ready = Arrival(arrival.directory, arrival.source, arrival.spec)
+            arrival.body = body if body and body.is_new else None
+            arrival.step = TargetStep.AWAIT_AGAIN
+            self._reception.add(arrival)
         elif copy := self._find_restored():
             copy.end(signal.SIGKILL)
         for body in bodies.arriving:
@@ -157,7 +151,7 @@ class Moves:
         await self._ready.wait()
         await self._bodies.wait_for(lambda: not any(body.is_new for body in self._bodies))
         process, body = self._node.processes.get(PID), self._bodies.find(PID)
-        is_free = process and process.runs and not self._node.dump and not self._ssid.arrivals
+        is_free = process and process.runs and not self._node.dump and not self.arrivals
         if not is_free or target == self._node.number or not self._rpc.is_alive(target):
             return
         directory = self._node.directory / f"move{next(self._world.numbers)}"
@@ -201,83 +195,63 @@ class Moves:
 
     # -- the target ------------------------------------------------------------------------------
 
-    def _add(self, request, source):
-        arrival = Arrival(request, source)
-        self._ssid.arrivals[request.move] = arrival
-        self._ssid.spawn(self._await_verdict(arrival))
-        return arrival
-
     async def _answer_restore(self, request, call):
         await self._ready.wait()
-        if self._ssid.arrivals or (PID in self._node.processes and self._node.number != HOME):
+        if self.arrivals or (PID in self._node.processes and self._node.number != HOME):
             raise SsiError("the PID is taken")
-        arrival = self._add(request, call.node)
-        arrival.settling = self._ssid.spawn(self._restore(arrival))
-        await asyncio.wait([arrival.settling])
-        if not arrival.is_ready:
-            raise SsiError("the restore has failed")
+        arrival = Arrival(Path(request.move), call.node, request)
+        self._reception.add(arrival)
+        await arrival.wait_settled()
+        if arrival.failure:
+            raise arrival.failure
 
     async def _restore(self, arrival):
         self._ssid.check()
         request, ghosts, node = arrival.spec, self._locator.ghosts, self._node
         if ghost := ghosts.find(PID):
-            try:
-                if not request.is_stopped:
-                    ghosts.resume([PID])
-                await ghosts.send_home(ghost, request.move)
-            except SsiError:
-                return
+            if not request.is_stopped:
+                ghosts.resume([PID])
+            await ghosts.send_home(ghost, request.move)
             await self._world.changes.wait_for(
                 lambda: PID not in node.processes or node.processes[PID].is_held
             )
         elif request.home == node.number:
-            return
-        elif self._world.random.random() < 0.5:
-            arrival.body = self._bodies.expect(self._make_body(request))
-            await self._bodies.run_program(arrival.body, Program([], {}, pid=PID), None, {})
+            raise SsiError("its ghost has been killed")
         else:
-            job = f"standin.{next(self._world.numbers)}"
-            node.jobs[job] = PID, None
-            Process(node, job=job, is_held=True)
-            stand_in = types.SimpleNamespace(pid=PID, above=None, devices=HOME)
-            arrival.body = self._bodies.expect_for_stand_in(self._make_body(request), stand_in, job)
+            await self._start_criu(arrival)
         await self._world.pause()
         with self._ssid.effect():
-            if copy := self._find_restored():
-                copy.received = set(request.received)
-                arrival.is_ready, node.ready = True, arrival
+            if (copy := self._find_restored()) is None:
+                raise SsiError("the restore has failed")
+            copy.received = set(request.received)
+            node.ready = arrival
+
+    async def _start_criu(self, arrival):
+        """In half of the moves a child has come before the process, which so has a stand-in."""
+        stand_ins, bodies, child = self._locator.stand_ins, self._bodies, Entry("child")
+        if self._world.random.random() < 0.5:
+            await stand_ins.use(child, Place(PID - 1, 0, HOME, [PID, PID - 1]))
+            stand_ins.note_start(child)
+        is_free = await stand_ins.make_room(PID)
+        stand_ins.leave(child)
+        body = bodies.make(arrival.spec.ghost, arrival.spec.home, Phase.ARRIVING)
+        if is_free:
+            arrival.body = body = bodies.expect(body)
+            await bodies.place(body, [PID - 1], PID - 1, 0)
+            await bodies.run_program(body, Program(["criu"], {}, pid=PID), {})
+        else:
+            stand_in = await stand_ins.prepare(PID, PID, PID - 1)
+            client = stand_ins.client_of(PID)
+            arrival.body = bodies.expect_for_stand_in(body, stand_in)
+            client.become()
 
     def _find_restored(self):
         copy, dump = self._node.processes.get(PID), self._node.dump
         is_dumped = dump and dump.process is copy and not dump.ended.is_set()
         return copy if copy and copy.is_held and not is_dumped else None
 
-    def _make_body(self, request):
-        return self._bodies.make(request.ghost, request.home, Phase.ARRIVING)
-
-    async def _answer_ready(self, request, _):
-        await self._ready.wait()
-        arrival = self._ssid.arrivals.get(request.move)
-        if arrival:
-            await arrival.wait_settled()
-        return messages.Readiness(bool(arrival and arrival.is_ready and not arrival.ending))
-
-    async def _await_verdict(self, arrival):
-        await self._end(arrival, continues=await ask_verdict(self._rpc, arrival))
-
-    async def _answer_end(self, request, _):
-        await self._ready.wait()
-        if arrival := self._ssid.arrivals.get(request.move):
-            await self._end(arrival, continues=request.continues)
-
-    async def _end(self, arrival, *, continues):
-        await arrival.wait_settled()
-        if not arrival.ending:
-            ending = self._carry_out_end(arrival, continues=continues and arrival.is_ready)
-            arrival.ending = self._ssid.spawn(ending)
-        await asyncio.wait([arrival.ending])
-
-    async def _carry_out_end(self, arrival, *, continues):
+    async def _end(self, arrival):
+        continues = arrival.continues
         if continues and arrival.body:
             self._bodies.begin(arrival.body)
         await self._world.pause()
@@ -292,9 +266,10 @@ class Moves:
             self._node.ready = None
         if arrival.body and not continues:
             await self._drop(arrival.body)
-        del self._ssid.arrivals[arrival.spec.move]
 
     async def _drop(self, body):
         if body.pid:
+            if stand_in := self._node.launchers.get(body.pid):
+                stand_in.end()
             await self._bodies.wait_end(body)
         self._bodies.apply(body, on_drop)

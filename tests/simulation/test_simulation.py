@@ -37,7 +37,7 @@ EXITED, NOT_STARTED = 7 << 8, 126 << 8
 
 ACTIONS = (
     "move", "kill_ssid", "signal_ghost", "signal_by_ssid", "crash", "stop", "resume", "fork",
-    "exit", "kill_copy", "kill_ghost", "kill_by_ssid", "signal_group",
+    "exit", "kill_copy", "kill_ghost", "kill_by_ssid", "signal_group", "kill_stand_in",
 )  # fmt: skip
 DELAYS_S = (0, 0.002, 0.01, 0.03, 0.1, 0.5)
 
@@ -97,6 +97,13 @@ class Story:
 
     def kill_ghost(self, *_):
         self._end(filter(None, [self.home.processes.get(PID)]), signal.SIGKILL)
+
+    def kill_stand_in(self, node, number):
+        """Kill a stand-in, but not the parent of the process: no other process hears its stops."""
+        parents = [process.parent for process in node.processes.values()]
+        others = [one for one in node.launchers.values() if one.parent and one not in parents]
+        if others:
+            others[number % len(others)].end()
 
     def _end(self, processes, status):
         for process in processes:
@@ -191,7 +198,9 @@ class Story:
             if node.is_up:
                 records = [*node.ssid.ghosts, *node.ssid.bodies]
                 files = [*node.directory.glob("ghosts/*"), *node.directory.glob("bodies/*")]
+                records += [one for one in node.ssid.stand_ins if not one.is_for_visitors]
                 assert not records + files, "a record is left"
+                assert not node.has(PID - 1), "a stand-in is left"
 
 
 def simulate(steps, network):

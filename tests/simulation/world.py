@@ -14,7 +14,8 @@ import types
 from pathlib import Path
 
 from simulation import moves
-from simulation.kernel import HOME, MEMBER, PID, StandIns
+from simulation.kernel import HOME, MEMBER, PID, current
+from simulation.launchers import Client, Launcher
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, SsiError, TimedOut
@@ -25,14 +26,12 @@ from ssi.node.cluster.state.view import Node as Member
 from ssi.node.cluster.state.view import NodeState, View
 from ssi.node.daemon.applets import onnode
 from ssi.node.migration.move import departure, handover
-from ssi.node.process import births, bodies, driver, foreign, ghosts, groups, waking
+from ssi.node.process import births, bodies, driver, foreign, ghosts, groups, standins, waking
 from ssi.node.process.location import Locator
 from ssi.node.process.orders import Order, pack_order
 
 NODES = (1, 2, 3)
 ROOT = Caller(PID, (0, 0, 0), (0, 0, 0), ())
-
-_current = contextvars.ContextVar("ssid")
 
 
 class Killed(BaseException):
@@ -75,11 +74,11 @@ class World:
 
     @property
     def ssid(self):
-        return _current.get()
+        return current.get()
 
     def spawn(self, work, ssid=None):
         context = contextvars.Context()
-        context.run(_current.set, ssid)
+        context.run(current.set, ssid)
         self.tasks.append(asyncio.get_running_loop().create_task(work, context=context))
         return self.tasks[-1]
 
@@ -108,11 +107,16 @@ class Node:
         """After how many more effects ssid dies, and whether the node dies with it."""
 
     def boot(self):
-        self.is_up, self.processes, self.jobs, self.dump, self.ready = True, {}, {}, None, None
+        self.is_up, self.processes, self.dump, self.ready = True, {}, None, None
+        self.launchers = {}
+        Launcher(self)
         self.directory = self.world.directory / str(next(self.world.numbers))
         self.directory.mkdir()
         self.world.announce(self.number, NodeState.UP, self.directory.name)
         self._start_ssid()
+
+    def has(self, pid):
+        return pid in self.processes or pid in self.launchers
 
     def _start_ssid(self):
         self.ssid = Ssid(self)
@@ -159,12 +163,10 @@ class Ssid:
         self.node, self.world, self.is_dead = node, node.world, False
         self.boot = node.directory.name
         self.context = contextvars.Context()
-        self.context.run(_current.set, self)
+        self.context.run(current.set, self)
         self.cluster = types.SimpleNamespace(node=node.number, on_change=[], wait_known=self._know)
-        self._handlers, self._handling, self.arrivals = {}, {}, {}
+        self._handlers, self._handling = {}, {}
         self._see(self.world.view)
-        self.stand_ins = StandIns(self)
-        self.stand_ins.on_change = lambda *_: None
         self.rpc = Rpc(self.cluster, self)
         self.moves = None
 
@@ -175,11 +177,13 @@ class Ssid:
         """Wire the parts as space.py does."""
         porter = types.SimpleNamespace(**dict.fromkeys(PORTER, lambda *_: 0))
         porter.wait_ready, self.porter = self.world.pause, porter
-        cluster, rpc, stand_ins = self.cluster, self.rpc, self.stand_ins
+        cluster, rpc = self.cluster, self.rpc
         driver.DIRECTORY = self.node.directory
+        self.stand_ins = stand_ins = standins.StandIns(rpc, Client())
+        stand_ins.devices_shown.set()
         self.ghosts = ghosts.Ghosts(cluster, self, porter, rpc)
         self.bodies = bodies.Bodies(self, rpc, stand_ins, porter)
-        births.Births(rpc, self.bodies, stand_ins, None, self)
+        births.Births(rpc, self.bodies, None, self)
         self.groups = groups.Groups(rpc, self, self.bodies, stand_ins)
         self.locator = Locator(cluster.node, self.ghosts, self.bodies, stand_ins, self.groups)
         self.foreign = foreign.Foreign(cluster, rpc, None, self.locator, self)
@@ -306,7 +310,7 @@ PORTER = ("share_ghost", "forget_ghost", "close_descriptor", "route", "remove_ro
 
 
 def _find(pid):
-    ssid = _current.get()
+    ssid = current.get()
     ssid.check()
     if pid not in ssid.node.processes:
         raise ProcessLookupError(3, "no such process")
@@ -314,12 +318,12 @@ def _find(pid):
 
 
 def _has(pid):
-    return pid in _current.get().node.processes
+    return pid in current.get().node.processes
 
 
 def _effect(function):
     def call(*args, **kwargs):
-        with _current.get().effect():
+        with current.get().effect():
             function(*args, **kwargs)
 
     return call
@@ -345,9 +349,15 @@ def _read_stat(pid):
 
 
 async def _wait_status(pid):
+    if not _has(pid):
+        return 0
     process = _find(pid)
     await process.world.changes.wait_for(lambda: process.status is not None)
     return process.status
+
+
+def _listen(path):
+    return contextlib.nullcontext(types.SimpleNamespace(fileno=lambda: path))
 
 
 def _list_foreign(self):
@@ -367,15 +377,17 @@ def install(monkeypatch):
         "exits": types.SimpleNamespace(wait_status=_wait_status),
         "deliver": _effect(lambda pid, number, _, __, mark: _kill(pid, number, mark)),
         "send": _effect(lambda it, **_: _kill(it.pid, it.number, it.caller.pid)),
-        "list_group": lambda _: list(_current.get().node.processes),
-        "group_of": lambda _: PID,
+        "list_group": lambda _: list(current.get().node.processes),
+        "group_of": lambda _: PID, "is_ending": lambda pid: not current.get().node.has(pid),
+        "Launcher": Client, "_listen": _listen, "_mounts_of": lambda _: 0,
         "write_line": _effect(write_line), "forget_file": _effect(forget_file),
         "any_pid": lambda *_: contextlib.nullcontext(), "reserve": lambda _: None,
         "flocks": types.SimpleNamespace(take_over=lambda: None), "parent_of": lambda _: PID - 1,
         "rewrite": types.SimpleNamespace(list_pending=lambda _: []),
         "read_status": lambda _: {}, "parse_caller": lambda _: ROOT, "read_limits": lambda _: [],
     }  # fmt: skip
-    for module in (bodies, departure, driver, foreign, ghosts, groups, handover, onnode, waking):
+    tables = bodies, driver, ghosts, groups, standins
+    for module in (*tables, departure, foreign, handover, onnode, waking):
         for name in calls.keys() & vars(module).keys():
             monkeypatch.setattr(module, name, calls[name])
     monkeypatch.setattr(driver, "DIRECTORY", Path())

@@ -27,7 +27,7 @@ for process in /proc/[0-9]*; do
     read -r name </proc/$parent/comm && [ "$name" != porter ] && show porter "$pid" && break
 done 2>/dev/null
 """
-RECORDS = "ghosts bodies standins departures arrivals pagers kept connections undo"
+RECORDS = "ghosts bodies departures arrivals pagers kept connections undo"
 PROCESSES = "ps -eww -o pid,ppid,pgid,user,stat,wchan:20,etimes,args"
 
 
@@ -86,7 +86,7 @@ def find_leftovers(cluster: Cluster) -> Iterator[str]:
 
 def describe(cluster: Cluster) -> Iterator[str]:
     """Yield each node's processes and ssid's records, as far as the node answers."""
-    records = f"cd /run/ssi; grep -rs '' {RECORDS} groups | cut -c -2000"
+    records = f"cd /run/ssi; grep -rs '' {RECORDS} standins peers | cut -c -2000"
     for node in cluster.nodes():
         for script, ramdisk in (f"SSI_PROC=local {PROCESSES}", False), (records, True):
             with contextlib.suppress(subprocess.TimeoutExpired, UnicodeError):

@@ -54,13 +54,13 @@ class ProcessSpace:
         self.rpc = Rpc(cluster, ics)
         self._cluster = cluster
         self.launcher = launcher
-        stand_ins = StandIns(cluster.node, launcher)
+        stand_ins = StandIns(self.rpc, launcher)
         self.porter = Porter(cluster, ics)
         self.device = device = Device(self.porter)
         self.ghosts = Ghosts(cluster, ics, self.porter, self.rpc)
         self.bodies = Bodies(ics, self.rpc, stand_ins, self.porter)
         self._files = RemoteFiles(self.rpc, self.bodies, stand_ins, device)
-        Births(self.rpc, self.bodies, stand_ins, device, ics)
+        Births(self.rpc, self.bodies, device, ics)
         self._groups = Groups(self.rpc, ics, self.bodies, stand_ins)
         self.locator = Locator(cluster.node, self.ghosts, self.bodies, stand_ins, self._groups)
         self.foreign = Foreign(cluster, self.rpc, launcher, self.locator, ics)

@@ -22,7 +22,6 @@ from ssi.node.process.descriptors import Descriptor, open_on_root
 from ssi.node.process.device import Device
 from ssi.node.process.lifecycle.body import Body, Phase, on_drop
 from ssi.node.process.messages import StartBody, StartFailure
-from ssi.node.process.standins import StandIns
 from ssi.node.userland.launcher import LEADS, Program, Unanswered
 from ssi.node.userland.runner import receive_request
 
@@ -30,12 +29,9 @@ from ssi.node.userland.runner import receive_request
 class Births:
     """Starts bodies, each with the descriptors of its ghost."""
 
-    def __init__(
-        self, rpc: Rpc, bodies: Bodies, stand_ins: StandIns, device: Device, ics: Ics
-    ) -> None:
+    def __init__(self, rpc: Rpc, bodies: Bodies, device: Device, ics: Ics) -> None:
         self._rpc = rpc
         self._bodies = bodies
-        self._stand_ins = stand_ins
         self._device = device
         self._starting: dict[str, asyncio.Task[StartFailure | None]] = {}
         ics.serve(StartBody.answered_by(self._answer_start))
@@ -74,10 +70,10 @@ class Births:
         fds: dict[int, int] = {}
         try:
             above = await self._bodies.place(body, [parent], session, program.group)
-            if above is None:
+            if above.is_for_visitors:
                 program = dataclasses.replace(program, session=True, group=LEADS)
             await self._open_all(body, descriptors, fds)
-            await self._bodies.run_program(body, program, above, fds)
+            await self._bodies.run_program(body, program, fds)
         except OSError as error:
             self._bodies.apply(body, on_drop)
             return StartFailure(error.errno or errno.EIO, str(error.filename or ""))
@@ -101,7 +97,7 @@ class Births:
     ) -> None:
         """Put a descriptor of this daemon into `fds` for each number that the body is to have."""
         # Use the body's mounts: CRIU cannot move a process that has a file of other mounts.
-        sees = self._stand_ins.parent_of(None, body.devices).pid
+        sees = body.parent
         firsts = [one for one in descriptors if one.same_as < 0]
         openers = [
             functools.partial(open_on_root, one, sees) if one.path else self._use_ghost(body, one)

@@ -16,6 +16,7 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
+from ssi.common.errors import SsiError
 from ssi.node.base import exits, faults
 from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import any_pid, origin_of
@@ -32,10 +33,11 @@ from ssi.node.process.jobcontrol import list_group
 from ssi.node.process.lifecycle import body as life
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
+from ssi.node.process.lifecycle.standin import StandIn
 from ssi.node.process.orders import FROM_KERNEL
 from ssi.node.process.signals import deliver
-from ssi.node.process.standins import StandIn, StandIns
-from ssi.node.userland.launcher import Launcher, Program
+from ssi.node.process.standins import Place, StandIns
+from ssi.node.userland.launcher import Program
 
 PREFIX = "body."
 REMEMBERED = 1000
@@ -87,14 +89,12 @@ class Bodies(Driver[Body]):
 
     async def take_over(self, cluster: Cluster) -> None:
         """Compare the previous ssid's bodies with the processes; the launcher must be connected."""
-        await self._stand_ins.take_over()
         for body in self:
-            if above := self._stand_ins.find(body.parent):
-                above.users.add(body)
-        self._stand_ins.end_unused()
+            self._stand_ins.hold(body.parent, body)
+        await self._stand_ins.take_over()
         self._is_resumed = True
         for body in self:
-            client = self._client_of(body)
+            client = self._stand_ins.client_of(body.parent)
             if job := client.job_of(body.job):
                 job = job[0], client.change_of(body.job) if job[1] is None else job[1]
             self.apply(body, life.on_restart, job, exists=0 < body.start_time == _start(body.pid))
@@ -127,11 +127,8 @@ class Bodies(Driver[Body]):
             case Do.KILL:
                 _kill(body.pid, signal.SIGKILL)
             case Do.RELEASE:
-                self._client_of(body).forget(body.job)
+                self._stand_ins.client_of(body.parent).forget(body.job)
                 self._stand_ins.leave(body)
-
-    def _client_of(self, body: Body) -> Launcher:
-        return self._stand_ins.parent_of(self._stand_ins.find(body.parent), body.devices)
 
     def _on_job(self, key: str, status: int) -> None:
         for body in self if self._is_resumed else ():
@@ -164,9 +161,11 @@ class Bodies(Driver[Body]):
 
     def _watch_below(self, parent: int) -> None:
         """Watch the bodies and remnants whose parent is no stand-in from now on."""
-        for body in self:
-            if body.parent == parent and body.pid and body.status is None:
-                self.apply(body, life.on_orphan)
+        for body in self._list_below(parent) if self._is_resumed and parent else ():
+            self.apply(body, life.on_orphan)
+
+    def _list_below(self, parent: int) -> list[Body]:
+        return [body for body in self if body.parent == parent and body.pid and body.status is None]
 
     # -- new bodies ------------------------------------------------------------------------------
 
@@ -196,19 +195,23 @@ class Bodies(Driver[Body]):
         new = dataclasses.replace(new, job="", pid=pid, start_time=start_of(pid))
         return self.expect(new.do(Do.WATCH))
 
-    def expect_for_stand_in(self, new: Body, one: StandIn, job: str) -> Body:
+    def expect_for_stand_in(self, new: Body, one: StandIn) -> Body:
         """Enter an arriving body that replaces its stand-in and takes the stand-in's children."""
-        is_orphan = self._stand_ins.parent_of(one.above, one.devices).job_of(job) is None
-        above = None if is_orphan else one.above
         new = dataclasses.replace(
-            new, pid=one.pid, start_time=_start(one.pid), job=job, devices=one.devices,
-            parent=above.pid if above else 0,
+            new, pid=one.pid, start_time=_start(one.pid), job=one.job, devices=one.devices,
+            parent=one.parent,
         )  # fmt: skip
-        body = self.expect(new.do(Do.WATCH) if is_orphan else new)
-        if above:
-            above.users.discard(one)
-            above.users.add(body)
+        body = self.expect(new if one.parent else new.do(Do.WATCH))
+        self._stand_ins.replace(one, body)
         return body
+
+    def give_back(self, one: StandIn) -> int:
+        """Make an unrestored process the stand-in above its children again; return its socket."""
+        children = self._list_below(one.pid)
+        listener = self._stand_ins.take_back(one, {body.job: body.pid for body in children})
+        for body in children:
+            self._stand_ins.hold(one.pid, body)
+        return listener
 
     def link(self, key: str, node: int) -> Body:
         """Return the link to the descriptors of a remnant on another node."""
@@ -216,23 +219,17 @@ class Bodies(Driver[Body]):
             dataclasses.replace(self.make(key, node, Phase.LINK), kept=True)
         )
 
-    async def place(
-        self, body: Body, parents: Sequence[int], session: int, group: int
-    ) -> StandIn | None:
-        """Return the stand-in below which the body is to be born; None if it has no place.
-
-        Raises OSError or SsiError if the body cannot be born at all.
-        """
-        above = await self._stand_ins.use(body, parents, session, group, body.devices)
-        if above:
-            self.apply(body, life.on_place, above.pid)
+    async def place(self, body: Body, parents: Sequence[int], session: int, group: int) -> StandIn:
+        """Return the stand-in below which the body is to be born; raises SsiError."""
+        above = await self._stand_ins.use(body, Place(session, group, body.devices, parents))
+        self.apply(body, life.on_place, above.pid)
         return above
 
-    async def run_program(
-        self, body: Body, program: Program, above: StandIn | None, fds: dict[int, int]
-    ) -> None:
-        """Start the body; `fds` maps its descriptor numbers to ssid's. Raises OSError."""
-        client = self._stand_ins.parent_of(above, body.devices)
+    async def run_program(self, body: Body, program: Program, fds: dict[int, int]) -> None:
+        """Start a placed body; `fds` maps its descriptors to ssid's. Raises OSError, SsiError."""
+        if body.parent not in self._stand_ins:
+            raise SsiError(f"stand-in {body.parent} has ended")
+        client = self._stand_ins.client_of(body.parent)
         numbers = sorted(fds)
         opened = [fds[number] for number in numbers]
 

@@ -17,12 +17,13 @@ from ssi.node.base.smallfiles import read_text, write_bytes
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.watched import Watched, spent, wait_first
 from ssi.node.migration.files.locks import Locks, find_waiting, list_locks, list_takers
+from ssi.node.migration.move.protocol import Outcome, TargetStep
 from ssi.node.migration.move.spec import File, Spec
 from ssi.node.migration.move.stages import Progress
 from ssi.node.process.bodies import Bodies
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.lifecycle.ghost import Ghost
-from ssi.node.process.standins import StandIn
+from ssi.node.process.lifecycle.standin import StandIn
 from ssi.node.userland.launcher import Program
 
 logger = logging.getLogger(__name__)
@@ -91,10 +92,11 @@ class Arrival(Progress):
     """CRIU, after CRIU has forked away from the process."""
     takers: list[Watched] = dataclasses.field(default_factory=list)
     """The helpers that wait for the locks of the process."""
-    settling: asyncio.Task[None] | None = None
-    """The task that restores and records the process, or ends the arrival."""
-    ending: asyncio.Task[None] | None = None
-    """The task that lets the process run, or kills the process."""
+    step: TargetStep = TargetStep.RESTORE
+    verdict: Outcome | None = None
+    """The source's first word on the move."""
+    failure: Exception | None = None
+    """Why the restore has failed."""
 
     @property
     def move(self) -> str:
@@ -104,6 +106,35 @@ class Arrival(Progress):
     @property
     def pid(self) -> int:
         return self.spec.pid
+
+    @property
+    def continues(self) -> bool:
+        return self.step is TargetStep.CONTINUE
+
+    def enter(self, step: TargetStep) -> None:
+        self.step = step
+        self._changes.notify()
+
+    def hear(self, verdict: Outcome) -> None:
+        """Take the source's verdict; a refusal also ends a restore."""
+        self.verdict = self.verdict or verdict
+        if self.step is TargetStep.RESTORE and verdict is not Outcome.NOBODY:
+            self.reach(Stage.REFUSED)
+        self._changes.notify()
+
+    async def wait_verdict(self) -> Outcome:
+        while self.verdict is None:
+            await self._changes.wait()
+        return self.verdict
+
+    async def wait_settled(self) -> None:
+        """Wait until the process is held and recorded, or a failed restore is cleared away."""
+        await self._changes.wait_for(lambda: self.step is not TargetStep.RESTORE)
+        if self.failure:
+            await self.wait_over()
+
+    async def wait_over(self) -> None:
+        await self._changes.wait_for(lambda: self.step is TargetStep.OVER)
 
     def make_body(self, bodies: Bodies) -> Body:
         """Return a new record of the process."""
@@ -149,11 +180,6 @@ class Arrival(Progress):
                 criu.read_errors(self.directory) if still else "CRIU does nothing"
             )
 
-    async def wait_settled(self) -> None:
-        """Wait until the process is ready and recorded, or the restore has failed."""
-        if self.settling:
-            await asyncio.wait([self.settling])
-
     @classmethod
     def find(cls, directory: Path) -> Arrival | None:
         """Return the arrival that an earlier ssid has saved, without its body."""
@@ -162,6 +188,7 @@ class Arrival(Progress):
         except (OSError, ValueError):
             return None
         arrival = cls(directory, saved["source"], wire.get(saved, "spec", Spec))
+        arrival.step = TargetStep.AWAIT_AGAIN
         if saved["criu"]:
             arrival.restorer = Watched.find(*saved["criu"])
         if arrival.spec.locks:
@@ -173,10 +200,6 @@ class Arrival(Progress):
         """Record for the next ssid that the process is ready."""
         saved = {"source": self.source, "spec": self.spec, "criu": self.restorer}
         write_bytes(self.directory / RECORD, wire.encode(saved))
-
-    @property
-    def is_saved(self) -> bool:
-        return (self.directory / RECORD).exists()
 
     async def has_locks(self) -> bool:
         """Wait until all takers have ended; return whether the process has its locks."""

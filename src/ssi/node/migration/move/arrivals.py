@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import collections
 import contextlib
 import dataclasses
 import errno
@@ -15,7 +14,7 @@ import shutil
 import signal
 from pathlib import Path
 
-from ssi.common.errors import NodeLost, ProtocolError, SsiError
+from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base import faults
 from ssi.node.base.pids import any_pid
 from ssi.node.base.tasks import Tasks
@@ -23,7 +22,6 @@ from ssi.node.base.waiting import close_by_thread
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
-from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.migration.criu import criu, rewrite
 from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
 from ssi.node.migration.criu.criu import TransferMode
@@ -33,6 +31,7 @@ from ssi.node.migration.memory import capacity, transfer
 from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Stage
+from ssi.node.migration.move.reception import Reception
 from ssi.node.migration.move.spec import File, Spec
 from ssi.node.migration.move.standing import Standing
 from ssi.node.objects.connections.connections import Connections
@@ -45,35 +44,11 @@ from ssi.node.process.family import Family, list_children
 from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle.body import Body, on_drop
 from ssi.node.process.lifecycle.ghost import Kind
-from ssi.node.process.messages import FindBody
-from ssi.node.process.standins import StandIn
 from ssi.node.userland.launcher import LEADS, Program
 
 logger = logging.getLogger(__name__)
 
-REMEMBERED = 1000
 CHILD_S = 3.0
-
-
-async def ask_verdict(rpc: Rpc, arrival: Arrival) -> bool:
-    """Return whether the restored copy is the process. If the source is dead, the ghost decides."""
-
-    async def is_named(*, dead: int) -> bool | None:
-        spec = arrival.spec
-        if arrival.body and spec.home != arrival.source:
-            with contextlib.suppress(NodeLost):
-                return await rpc.ask(spec.home, FindBody(spec.ghost, dead)) == rpc.node
-        return None
-
-    try:
-        if await rpc.ask(arrival.source, messages.AwaitVerdict(arrival.move), timeout_s=FOREVER_S):
-            return True
-    except NodeLost:
-        await arrival.wait_settled()
-        # Without a ghost, no parent sees the death, and only this copy is left.
-        return await is_named(dead=arrival.source) is not False
-    # A source that has booted again while no ssid ran here knows nothing of the move.
-    return arrival.settling is None and bool(await is_named(dead=0))
 
 
 class Arrivals:
@@ -93,24 +68,16 @@ class Arrivals:
         self._barrier = barrier
         self._pagers = pagers
         self._standing = Standing(locator, pagers, self._locks)
-        self._all: dict[str, Arrival] = {}
-        self._lost: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
-        """Failed moves for which this node gave up a ghost or stand-in."""
+        self._reception = Reception(family.rpc, ics, self._settle, self._end)
         self._inherited = list(capacity.DIRECTORY.glob("*"))
         """The previous ssid's directories; a checkpoint may add its own before `take_over`."""
         self._tasks = Tasks()
-        self._ready = asyncio.Event()
-        """Set when the arrivals of the previous ssid are known."""
-        ics.serve(
-            messages.Arrive.answered_by(self._answer_arrive),
-            messages.AwaitReady.answered_by(self._answer_ready),
-            messages.EndArrival.answered_by(self._answer_end),
-        )
+        ics.serve(messages.Arrive.answered_by(self._answer_arrive))
 
     @property
     def moves(self) -> set[str]:
         """The moves that are under way."""
-        return set(self._all)
+        return set(self._reception.all)
 
     async def take_over(self) -> None:
         """Await the verdict on the previous ssid's ready arrivals; end its other arrivals.
@@ -126,38 +93,26 @@ class Arrivals:
             body = self._bodies.get(arrival.spec.ghost)
             arrival.body = body if body and body.is_new else None
             self._add(arrival)
-            self._tasks.spawn(self._await_verdict(arrival))
         for body in self._bodies.arriving:
-            if not any(arrival.body is body for arrival in self._all.values()):
+            if not any(arrival.body is body for arrival in self._reception.all.values()):
                 # The body must end before the process can arrive again.
                 await self._end_body(body)
         for directory in lost:
             if (directory / GIVEN_UP).exists():
-                self._lost.append(directory.name)
+                self._reception.lost.append(directory.name)
             await self._end_helpers(directory.name)
             shutil.rmtree(directory, ignore_errors=True)
-        self._ready.set()
+        self._reception.ready.set()
 
     def _add(self, arrival: Arrival) -> None:
-        self._all[arrival.move] = arrival
-        self._barrier.moves[arrival.move] = lambda question, number, asker: self._on_question(
-            arrival, question, number, asker
-        )
-
-    async def _await_verdict(self, arrival: Arrival) -> None:
-        await self._on_verdict(arrival, continues=await ask_verdict(self._rpc, arrival))
-
-    async def _on_verdict(self, arrival: Arrival, *, continues: bool) -> None:
-        if not continues:
-            arrival.reach(Stage.REFUSED)
-        await arrival.wait_settled()
-        await self._end(arrival, continues=continues)
+        self._reception.add(arrival)
+        self._barrier.moves[arrival.move] = functools.partial(self._on_question, arrival)
 
     async def _answer_arrive(self, request: messages.Arrive, call: Call) -> None:
         move = request.move
         if not move.isalnum():
             raise SsiError(f"a move called {move!r:.60}")
-        await self._ready.wait()
+        await self._reception.ready.wait()
         self._rpc.check_stays()
         await criu.learn_kernel()
         lazy = request.mode == TransferMode.LATER
@@ -171,34 +126,27 @@ class Arrivals:
             raise
         arrival = Arrival(directory, call.node, spec, lazy=lazy)
         self._add(arrival)
-        # Not in the caller's task: the connection to the caller may break meanwhile.
-        arrival.settling = self._tasks.spawn(self._settle(arrival))
-        # The task may have no caller left to receive its exception.
-        arrival.settling.add_done_callback(lambda task: task.cancelled() or task.exception())
-        await asyncio.shield(arrival.settling)
+        await arrival.wait_settled()
+        if arrival.failure:
+            raise arrival.failure
 
     async def _settle(self, arrival: Arrival) -> None:
         """Restore and hold the process, and record the arrival; raises CannotMove."""
-        self._tasks.spawn(self._await_verdict(arrival))
         pid, spec = arrival.pid, arrival.spec
-        try:
-            faults.hit("arrival-begun")
-            rewrite.set_clocks(arrival.directory, spec.clocks.now())
-            await self._locks.check(spec.locks)
-            self._connections.expect(arrival.move, spec.sockets, arrival.source)
-            await self._wait_children(pid)
-            # CRIU looks at the process in /proc.
-            self._locator.arriving.add(pid)
-            await self._locator.notify_move(pid)
-            # A stand-in would reap a child that ends after the placeholders are chosen.
-            async with self._standing.holding_children(arrival):
-                with rewrite.lifting_signal_limit(pid, arrival.directory):
-                    await self._restore_with_children(arrival)
-            arrival.save()
-            faults.hit("arrival-ready", arrival.criu_pid)
-        except BaseException:
-            await self._end(arrival, continues=False)
-            raise
+        faults.hit("arrival-begun")
+        rewrite.set_clocks(arrival.directory, spec.clocks.now())
+        await self._locks.check(spec.locks)
+        self._connections.expect(arrival.move, spec.sockets, arrival.source)
+        await self._wait_children(pid)
+        # CRIU looks at the process in /proc.
+        self._locator.arriving.add(pid)
+        await self._locator.notify_move(pid)
+        # A stand-in would reap a child that ends after the placeholders are chosen.
+        async with self._standing.holding_children(arrival):
+            with rewrite.lifting_signal_limit(pid, arrival.directory):
+                await self._restore_with_children(arrival)
+        arrival.save()
+        faults.hit("arrival-ready", arrival.criu_pid)
 
     async def _wait_children(self, pid: int) -> None:
         """Wait until no child is leaving, or raise CannotMove: the child may wait for this move.
@@ -266,46 +214,39 @@ class Arrivals:
         """Restore and hold the process; raises CannotMove."""
         arrival.body = body = self._bodies.expect(arrival.make_body(self._bodies))
         try:
-            program, above = await self._find_place(arrival, body)
+            program = await self._find_place(arrival, body)
             with criu.opened(arrival.directory) as (fds, numbers):
-                await self._bodies.run_program(
-                    body, program, above, dict(zip(numbers, fds, strict=True))
-                )
+                await self._bodies.run_program(body, program, dict(zip(numbers, fds, strict=True)))
             if body.pid != arrival.pid:
                 raise criu.CannotMove(f"PID {arrival.pid} is another's on this node")
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
 
-    async def _find_place(self, arrival: Arrival, body: Body) -> tuple[Program, StandIn | None]:
-        """Return the program that becomes the process, and the stand-in that is its parent."""
+    async def _find_place(self, arrival: Arrival, body: Body) -> Program:
+        """Have the stand-in that is the parent; return the program that becomes the process."""
         spec = arrival.spec
         leads = spec.session == spec.pid
         group = LEADS if spec.group == spec.pid else spec.group
         parents = [spec.parent, *spec.ancestors]
         session = spec.parent if leads else spec.session
         above = await self._bodies.place(body, parents, session, group)
-        if leads or above is None:
+        if leads or above.is_for_visitors:
             rewrite.take_place(arrival.directory, spec.pid, spec.pid)
-            return dataclasses.replace(arrival.program, session=True, group=LEADS), above
+            return dataclasses.replace(arrival.program, session=True, group=LEADS)
         if group != LEADS and session_of(above.pid) != session:
             # A stand-in keeps the session for which it was made, and the group is not there.
             group = group_of(above.pid)
         rewrite.take_place(
             arrival.directory, spec.pid if group == LEADS else group, session_of(above.pid)
         )
-        return dataclasses.replace(arrival.program, session=False, group=group), above
+        return dataclasses.replace(arrival.program, session=False, group=group)
 
     # -- the end of an arrival ------------------------------------------------------------------
 
-    async def _end(self, arrival: Arrival, *, continues: bool) -> None:
-        """Let the process run, or kill the process; only the first call counts."""
-        if arrival.ending is None:
-            # Not in a caller's task: the connection to the caller may break meanwhile.
-            arrival.ending = self._tasks.spawn(self._carry_out_end(arrival, continues=continues))
-        await asyncio.shield(arrival.ending)
-
-    async def _carry_out_end(self, arrival: Arrival, *, continues: bool) -> None:
+    async def _end(self, arrival: Arrival) -> None:
+        """Let the process run, or kill the process."""
+        continues = arrival.continues
         if continues:
             # The requester of the move need not wait for the rest, and CRIU takes the CPU as
             # soon as CRIU has the verdict.
@@ -336,9 +277,7 @@ class Arrivals:
             await self._connections.refuse(arrival.move)
         self._family.settle(arrival.pid, continues=continues)
         if arrival.given_up and not continues:
-            self._lost.append(arrival.move)
             await self._family.report_lost(arrival.pid, arrival.source)
-        del self._all[arrival.move]
         self._barrier.moves.pop(arrival.move, None)
         shutil.rmtree(arrival.directory, ignore_errors=True)
 
@@ -430,16 +369,3 @@ class Arrivals:
             return await self._relays.add(handle, opened, saved, flags)
         finally:
             await close_by_thread(opened)
-
-    async def _answer_ready(self, request: messages.AwaitReady, _: Call) -> messages.Readiness:
-        await self._ready.wait()
-        move = request.move
-        if arrival := self._all.get(move):
-            await arrival.wait_settled()
-        is_ready = move in self._all and self._all[move].is_saved
-        return messages.Readiness(is_ready, given_up=move in self._lost)
-
-    async def _answer_end(self, request: messages.EndArrival, _: Call) -> None:
-        await self._ready.wait()
-        if arrival := self._all.get(request.move):
-            await self._on_verdict(arrival, continues=request.continues)

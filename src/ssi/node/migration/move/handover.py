@@ -131,8 +131,9 @@ class Handover:
 
     def _parent_of(self, departure: Departure) -> int:
         """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
-        parent, stand_ins = parent_of(departure.pid), self._locator.stand_ins
-        is_visitor = parent not in stand_ins or parent in stand_ins.visitors
+        parent = parent_of(departure.pid)
+        above = self._locator.stand_ins.find(parent)
+        is_visitor = above is None or above.is_for_visitors
         is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
         return 0 if is_nobodys else parent
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The decisions of a move, without I/O. handover.py carries out the source's steps.
+"""The decisions of a move, without I/O. handover.py and reception.py carry out the steps.
 
 One moment decides: the process is restored and held on the target, and the source saves RELEASE.
 Before that moment a failure leaves the process on the source, unless its parent has seen it end.
@@ -81,3 +81,47 @@ def step(course: Course, *, has_succeeded: bool) -> Course:
     if course.is_redirected and course.step in {Step.ASK, Step.HOLD} and not has_succeeded:
         following = Step.UNDO
     return Course(following, course.is_redirected or following is Step.REDIRECT)
+
+
+class TargetStep(enum.Enum):
+    """What the target does with its copy of the process."""
+
+    RESTORE = enum.auto()
+    """Restore and hold the process, and record it for the next ssid."""
+    AWAIT = enum.auto()
+    """Wait for the source's verdict."""
+    AWAIT_AGAIN = enum.auto()
+    """The same in a new ssid. The source may have booted again while no ssid ran here."""
+    CLAIM = enum.auto()
+    """Ask whether the ghost names this node, and have the ghost give up the dead source."""
+    CHECK = enum.auto()
+    """Ask whether the ghost names this node."""
+    CONTINUE = enum.auto()
+    KILL = enum.auto()
+    OVER = enum.auto()
+
+
+class Outcome(enum.Enum):
+    """The result of a target's step."""
+
+    YES = enum.auto()
+    NO = enum.auto()
+    UNKNOWN = enum.auto()
+    """The source knows of no such move that has succeeded."""
+    NOBODY = enum.auto()
+    """The source, or the ghost, is dead."""
+
+
+def step_target(present: TargetStep, outcome: Outcome) -> TargetStep:
+    """Return the target's next step."""
+    match present, outcome:
+        case TargetStep.RESTORE, Outcome.YES:
+            return TargetStep.AWAIT
+        case TargetStep.AWAIT | TargetStep.AWAIT_AGAIN, Outcome.NOBODY:
+            return TargetStep.CLAIM
+        case TargetStep.AWAIT_AGAIN, Outcome.UNKNOWN:
+            return TargetStep.CHECK
+        case (_, Outcome.YES) | (TargetStep.CLAIM, Outcome.NOBODY):
+            # Without source and ghost, no parent sees a death, and only this copy is left.
+            return TargetStep.CONTINUE
+    return TargetStep.KILL

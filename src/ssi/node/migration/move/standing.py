@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import logging
 import os
 import signal
 from collections.abc import AsyncIterator, Collection
@@ -35,11 +34,8 @@ from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.body import on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.location import Locator
-from ssi.node.process.standins import StandIn
 from ssi.node.process.waking import is_stopped
 from ssi.node.userland.launcher import STAYS
-
-logger = logging.getLogger(__name__)
 
 CHILD_SIGNAL = 1 << (signal.SIGCHLD - 1)
 BACK_S = 3.0
@@ -153,7 +149,7 @@ class Standing:
             arrival.body = None
         if ghost is None:
             assert stood.stand_in
-            listener = self._locator.stand_ins.open_again(stood.stand_in)
+            listener = self._bodies.give_back(stood.stand_in)
             arrival.take_back()
             return Answer(Verdict.STAND_IN, listener)
         arrival.take_back()
@@ -167,20 +163,20 @@ class Standing:
     async def restore_for_stand_in(self, arrival: Arrival) -> None:
         """Turn a stand-in into the held process, or back on failure; raises CannotMove."""
         pid, spec = arrival.pid, arrival.spec
-        group, session = spec.group, spec.session
+        group, session, stand_ins = spec.group, spec.session, self._locator.stand_ins
         try:
-            place = await self._locator.stand_ins.give_place(pid, group, session)
-        except (OSError, SsiError) as error:
+            stand_in = await stand_ins.prepare(pid, group, session)
+        except SsiError as error:
             raise criu.CannotMove(f"its process group {group} has no place: {error}") from error
-        if place is None:
+        if stand_in is None:
             raise criu.CannotMove(f"others of its session are on node{self._locator.node}")
+        client = stand_ins.client_of(pid)
         arrival.body = body = self._bodies.expect_for_stand_in(
-            arrival.make_body(self._bodies), *place
+            arrival.make_body(self._bodies), stand_in
         )
         arrival.give_up()
-        stand_in = place[0]
         arrival.stood = Stood(stand_in=stand_in)
-        joins = stand_in.above and group != pid and session_of(pid) == session
+        joins = not stand_in.leads and group != pid and session_of(pid) == session
         rewrite.take_place(arrival.directory, group if joins else group_of(pid), session_of(pid))
         program = dataclasses.replace(
             arrival.program, pid=0, session=False, group=group if joins else STAYS,
@@ -189,24 +185,15 @@ class Standing:
         stander = Watched(pid)
         try:
             with criu.opened(arrival.directory) as (fds, numbers):
-                await stand_in.client.become(program, fds, numbers)
+                await client.become(program, fds, numbers)
             await arrival.wait_ready(self._bodies.wait_end(body), self._locks)
         except (OSError, SsiError) as error:
             await _await_failure(arrival, stander)
-            if arrival.stage == Stage.BACK:
-                await self._take_back(stand_in, stander)
+            if arrival.stage == Stage.BACK and (again := stand_ins.get(stand_in.id)):
+                await stand_ins.wait_for(lambda: again.is_settled)
             raise criu.CannotMove(f"the process cannot be restored: {error}") from error
         finally:
             stander.close()
-
-    async def _take_back(self, stand_in: StandIn, stander: Watched) -> None:
-        """Make an unrestored process the stand-in above its children again."""
-        try:
-            children = {one.job: one.pid for one in self._bodies.all if one.parent == stand_in.pid}
-            await self._locator.stand_ins.take_back(stand_in, children)
-        except (OSError, SsiError) as error:
-            logger.warning("process %d has lost its children here: %s", stand_in.pid, error)
-            stander.kill()
 
 
 def _arrives_stopped(arrival: Arrival) -> bool:

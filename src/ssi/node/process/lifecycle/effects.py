@@ -39,6 +39,9 @@ class Do(enum.Enum):
     RELEASE = enum.auto()
     """Forget the ended process in its launcher and in the stand-ins."""
 
+    END = enum.auto()
+    """End a stand-in: `on_end` or `on_survive`."""
+
     RESERVE = enum.auto()
     """Keep the kernel from giving out the numbers of groups that other nodes use."""
 
@@ -68,7 +71,7 @@ class Share(NamedTuple):
 
 
 class Poll(NamedTuple):
-    """Look at the ghost's process after a delay: `on_seen`."""
+    """After a delay, look at a ghost's process (`on_seen`), or at a stand-in (`on_timeout`)."""
 
     number: int
     delay_s: float

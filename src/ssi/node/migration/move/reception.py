@@ -1,0 +1,108 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The target's steps of a move, and its answers to the source. protocol.py has their order."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import functools
+from collections.abc import Awaitable, Callable
+
+from ssi.common.errors import NodeLost
+from ssi.node.base.tasks import Tasks
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import FOREVER_S, Rpc
+from ssi.node.migration.move import messages
+from ssi.node.migration.move.arrival import Arrival
+from ssi.node.migration.move.protocol import Outcome, TargetStep, step_target
+from ssi.node.process.messages import FindBody
+
+REMEMBERED = 1000
+
+Action = Callable[[Arrival], Awaitable[None]]
+
+
+class Reception:
+    """Takes each arrival through its steps, in a task of its own: a caller's connection may break.
+
+    `restore` raises the reason for a failure. `end` lets the process run, or kills the process.
+    """
+
+    def __init__(self, rpc: Rpc, ics: Ics, restore: Action, end: Action) -> None:
+        self._rpc = rpc
+        self._restore = restore
+        self._end = end
+        self._tasks = Tasks()
+        self.all: dict[str, Arrival] = {}
+        self.lost: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
+        """Failed moves for which this node gave up a ghost or stand-in."""
+        self.ready = asyncio.Event()
+        """Set when the arrivals of the previous ssid are known."""
+        ics.serve(
+            messages.AwaitReady.answered_by(self._answer_ready),
+            messages.EndArrival.answered_by(self._answer_end),
+        )
+
+    def add(self, arrival: Arrival) -> None:
+        """Carry out the remaining steps of an arrival."""
+        self.all[arrival.move] = arrival
+        self._tasks.spawn(self._ask_source(arrival))
+        self._tasks.spawn(self._run(arrival))
+
+    async def _run(self, arrival: Arrival) -> None:
+        actions: dict[TargetStep, Callable[[Arrival], Awaitable[Outcome]]] = {
+            TargetStep.RESTORE: self._try_restore,
+            TargetStep.AWAIT: Arrival.wait_verdict,
+            TargetStep.AWAIT_AGAIN: Arrival.wait_verdict,
+            TargetStep.CLAIM: functools.partial(self._ask_ghost, dead=arrival.source),
+            TargetStep.CHECK: functools.partial(self._ask_ghost, dead=0),
+        }
+        try:
+            while action := actions.get(arrival.step):
+                arrival.enter(step_target(arrival.step, await action(arrival)))
+            await self._end(arrival)
+            if arrival.given_up and not arrival.continues:
+                self.lost.append(arrival.move)
+        finally:
+            del self.all[arrival.move]
+            arrival.enter(TargetStep.OVER)
+
+    async def _try_restore(self, arrival: Arrival) -> Outcome:
+        try:
+            await self._restore(arrival)
+        except Exception as error:
+            arrival.failure = error
+            return Outcome.NO
+        return Outcome.YES
+
+    async def _ask_source(self, arrival: Arrival) -> None:
+        request = messages.AwaitVerdict(arrival.move)
+        try:
+            has_left = await self._rpc.ask(arrival.source, request, timeout_s=FOREVER_S)
+        except NodeLost:
+            arrival.hear(Outcome.NOBODY)
+        else:
+            arrival.hear(Outcome.YES if has_left else Outcome.UNKNOWN)
+
+    async def _ask_ghost(self, arrival: Arrival, dead: int) -> Outcome:
+        spec = arrival.spec
+        if not arrival.body or spec.home == arrival.source:
+            return Outcome.NOBODY
+        try:
+            node = await self._rpc.ask(spec.home, FindBody(spec.ghost, dead))
+        except NodeLost:
+            return Outcome.NOBODY
+        return Outcome.YES if node == self._rpc.node else Outcome.NO
+
+    async def _answer_ready(self, request: messages.AwaitReady, _: Call) -> messages.Readiness:
+        await self.ready.wait()
+        if arrival := self.all.get(request.move):
+            await arrival.wait_settled()
+        return messages.Readiness(request.move in self.all, given_up=request.move in self.lost)
+
+    async def _answer_end(self, request: messages.EndArrival, _: Call) -> None:
+        await self.ready.wait()
+        if arrival := self.all.get(request.move):
+            arrival.hear(Outcome.YES if request.continues else Outcome.NO)
+            await arrival.wait_over()
