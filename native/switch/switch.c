@@ -71,7 +71,7 @@ enum {
 };
 
 enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND };
-enum report_kind { DONE = 1, CLOSED, COUNTED };
+enum report_kind { DONE = 1, CLOSED };
 enum port_kind { NODE, UPLINK, CLUSTER, PORT_KINDS };
 enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
 
@@ -99,13 +99,13 @@ struct request {
 };
 
 struct counters {
-	uint64_t frames_in, bytes_in, frames_out, bytes_out;
+	uint64_t frames_in, frames_out;
 	uint64_t malformed, spoofed, unknown, faulted, full, held;
 };
 
 struct report {
 	uint32_t kind, port, node, error;
-	struct counters counters;
+	struct counters counters;	/* in the answer to STATS */
 };
 
 struct frame {
@@ -189,17 +189,20 @@ static uint32_t tag_of(const struct port *port)
 	return (uint32_t)port->kind << 8 | port->node;
 }
 
+static void watch_fd(int operation, int fd, uint32_t tag, uint32_t events)
+{
+	struct epoll_event event = { .events = events, .data.u32 = tag };
+
+	if (epoll_ctl(epoll_fd, operation, fd, &event) < 0)
+		die(fd == CONTROL_FD ? "standard input, the control socket" : "epoll_ctl");
+}
+
 /* ---- ports ---- */
 
 static void watch(struct port *port)
 {
-	struct epoll_event event = {
-		.events = (port->paused ? 0U : EPOLLIN | EPOLLRDHUP) | (port->wants_write ? EPOLLOUT : 0U),
-		.data.u32 = tag_of(port),
-	};
-
-	if (epoll_ctl(epoll_fd, EPOLL_CTL_MOD, port->fd, &event) < 0)
-		die("epoll_ctl");
+	watch_fd(EPOLL_CTL_MOD, port->fd, tag_of(port),
+		 (port->paused ? 0U : EPOLLIN | EPOLLRDHUP) | (port->wants_write ? EPOLLOUT : 0U));
 }
 
 static void set_wants_write(struct port *port, bool wanted)
@@ -316,12 +319,6 @@ static struct frame *new_frame(const void *bytes, size_t length, size_t prefix)
 	return frame;
 }
 
-static void count_out(struct port *port, size_t bytes)
-{
-	port->counters.frames_out++;
-	port->counters.bytes_out += bytes;
-}
-
 static bool is_urgent(const unsigned char *frame, size_t length);
 
 /* Queue a frame, or drop it if the queue is full. */
@@ -374,11 +371,10 @@ static void send_messages(struct port *port, struct iovec *parts, unsigned count
 	while (done < count && TAILQ_EMPTY(&port->held)) {
 		int sent = sendmmsg(port->fd, messages + done, count - done, MSG_DONTWAIT | MSG_NOSIGNAL);
 
-		for (int i = 0; i < sent; i++)
-			count_out(port, parts[done + (unsigned)i].iov_len);
-		if (sent > 0)
+		if (sent > 0) {
+			port->counters.frames_out += (unsigned)sent;
 			done += (unsigned)sent;
-		else if (is_full(errno))
+		} else if (is_full(errno))
 			hold(port, &parts[done++]);
 		else {
 			port->counters.full++;
@@ -429,7 +425,7 @@ static void drain(struct port *port)
 			frame->sent += (size_t)sent;
 			continue;
 		} else
-			count_out(port, frame->length - (port->kind == NODE ? 0 : PREFIX_BYTES));
+			port->counters.frames_out++;
 		drop_first(port);
 	}
 	set_wants_write(port, false);
@@ -775,12 +771,6 @@ static void forward(struct port *from, const struct iovec *part, struct run *run
 
 /* ---- receiving ---- */
 
-static void count_in(struct port *port, size_t bytes)
-{
-	port->counters.frames_in++;
-	port->counters.bytes_in += bytes;
-}
-
 static int receive_batch(int fd, struct mmsghdr *messages, struct iovec *parts)
 {
 	for (unsigned i = 0; i < BATCH; i++) {
@@ -795,19 +785,17 @@ static void read_node(struct port *port, uint32_t events)
 	struct mmsghdr messages[BATCH];
 	struct iovec parts[BATCH];
 	struct run run = { 0 };
-	bool ended = false;
 	int count = receive_batch(port->fd, messages, parts);
-
 	/* ECONNRESET: the node died with frames unread. Its sent frames can still be read. */
-	if (count < 0 && !is_full(errno) && errno != ECONNRESET)
-		ended = true;
-	for (int i = 0; i < count && !ended; i++) {
+	bool ended = count < 0 && !is_full(errno) && errno != ECONNRESET;
+
+	for (int i = 0; i < count; i++) {
 		parts[i].iov_len = messages[i].msg_len;
 		/* An empty message and the end look alike, but for the hangup. */
 		ended = !messages[i].msg_len && events & (EPOLLHUP | EPOLLRDHUP);
 		if (ended)
 			break;
-		count_in(port, parts[i].iov_len);
+		port->counters.frames_in++;
 		if (messages[i].msg_hdr.msg_flags & MSG_TRUNC || !messages[i].msg_len)
 			port->counters.malformed++;
 		else
@@ -836,7 +824,7 @@ static void deliver_from_uplink(struct port *uplink, struct iovec part, struct r
 	const bool is_cluster = uplink->kind == CLUSTER;
 	struct port *node = &ports[NODE][is_cluster ? receiver_for_cluster(frame) : uplink->node];
 
-	count_in(uplink, part.iov_len);
+	uplink->counters.frames_in++;
 	if (is_cluster) {
 		note_caller(uplink->node, frame, part.iov_len);
 		take_alias(uplink->node, frame, part.iov_len);
@@ -1003,36 +991,25 @@ static int obey(const struct request *request, struct iovec *frame, int *fd)
 static void prepare_answer(const struct request *request, int error)
 {
 	answer = (struct report){
-		.kind = request->kind == STATS && !error ? COUNTED : DONE,
+		.kind = DONE,
 		.port = request->port,
 		.node = request->node,
 		.error = (uint32_t)error,
 	};
-	if (answer.kind == COUNTED)
+	if (request->kind == STATS && !error)
 		answer.counters = ports[request->port][request->node].counters;
 	answer_waits = true;
 }
 
-/* Take the first descriptor that came with a message; close any others. */
+/* The descriptor that came with a message, or -1. */
 static int take_descriptor(struct msghdr *message)
 {
+	const struct cmsghdr *head = CMSG_FIRSTHDR(message);
 	int fd = -1;
 
-	for (struct cmsghdr *c = CMSG_FIRSTHDR(message); c; c = CMSG_NXTHDR(message, c)) {
-		size_t count = (c->cmsg_len - CMSG_LEN(0)) / sizeof(int);
-
-		if (c->cmsg_level != SOL_SOCKET || c->cmsg_type != SCM_RIGHTS)
-			continue;
-		for (size_t i = 0; i < count; i++) {
-			int next;
-
-			memcpy(&next, CMSG_DATA(c) + i * sizeof next, sizeof next);
-			if (fd < 0)
-				fd = next;
-			else
-				close(next);
-		}
-	}
+	if (head && head->cmsg_level == SOL_SOCKET && head->cmsg_type == SCM_RIGHTS &&
+	    head->cmsg_len == CMSG_LEN(sizeof fd))
+		memcpy(&fd, CMSG_DATA(head), sizeof fd);
 	return fd;
 }
 
@@ -1041,7 +1018,8 @@ static bool read_control(void)
 {
 	struct request request = { 0 };
 	struct iovec parts[] = { { &request, sizeof request }, { batch[0], FRAME_BYTES } };
-	_Alignas(struct cmsghdr) char room[CMSG_SPACE(4 * sizeof(int))];
+	/* Without padding, only one descriptor fits: the kernel closes any others, and sets MSG_CTRUNC. */
+	_Alignas(struct cmsghdr) char room[CMSG_LEN(sizeof(int))];
 	struct msghdr message = {
 		.msg_iov = parts, .msg_iovlen = 2, .msg_control = room, .msg_controllen = sizeof room,
 	};
@@ -1088,7 +1066,6 @@ static bool send_events(void)
 
 		if (!port->unreported)
 			continue;
-		report.counters = port->counters;
 		if (!tell(&report))
 			return false;
 		port->unreported = false;
@@ -1100,16 +1077,11 @@ static bool send_events(void)
 static void report_and_watch_control(void)
 {
 	uint32_t room = send_events() ? 0 : EPOLLOUT;
-	struct epoll_event event = {
-		.events = (answer_waits ? 0 : EPOLLIN) | room,
-		.data.u32 = TAG_CONTROL,
-	};
+	uint32_t events = (answer_waits ? 0 : EPOLLIN) | room;
 
-	if (event.events == control_events)
-		return;
-	if (epoll_ctl(epoll_fd, EPOLL_CTL_MOD, CONTROL_FD, &event) < 0)
-		die("epoll_ctl");
-	control_events = event.events;
+	if (events != control_events)
+		watch_fd(EPOLL_CTL_MOD, CONTROL_FD, TAG_CONTROL, events);
+	control_events = events;
 }
 
 /* ---- life ---- */
@@ -1155,9 +1127,6 @@ static bool serve_once(void)
 
 static void set_up(void)
 {
-	struct epoll_event control = { .events = control_events, .data.u32 = TAG_CONTROL };
-	struct epoll_event timer = { .events = EPOLLIN, .data.u32 = TAG_TIMER };
-
 	/* Also when the supervisor's end of the control socket leaked into a process that outlives it. */
 	if (prctl(PR_SET_PDEATHSIG, SIGKILL) < 0)
 		die("prctl");
@@ -1174,10 +1143,8 @@ static void set_up(void)
 	timer_fd = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC);
 	if (epoll_fd < 0 || timer_fd < 0)
 		die("epoll_create1 or timerfd_create");
-	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, CONTROL_FD, &control) < 0)
-		die("standard input, the control socket");
-	if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, timer_fd, &timer) < 0)
-		die("epoll_ctl");
+	watch_fd(EPOLL_CTL_ADD, CONTROL_FD, TAG_CONTROL, control_events);
+	watch_fd(EPOLL_CTL_ADD, timer_fd, TAG_TIMER, EPOLLIN);
 }
 
 int main(void)

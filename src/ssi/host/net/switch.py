@@ -16,7 +16,8 @@ from collections.abc import AsyncIterator
 from typing import Self
 
 from ssi.common.addresses import pack
-from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
 from ssi.host.build import native
 from ssi.host.net.faults import Faults
 
@@ -30,10 +31,10 @@ ANSWER_DEADLINE_S = 10
 
 # Layout and numbers as in native/switch/switch.c: struct request, struct report, struct counters.
 _REQUEST = struct.Struct("=8I")
-_REPORT = struct.Struct("=4I10Q")
+_REPORT = struct.Struct("=4I8Q")
 _ATTACH, _DETACH, _STATS, _CLEAR, _GROUP, _LINK, _COMMIT, _DIRECT, _PUBLISH, _SOURCE = range(1, 11)
 _SEND = 11
-_DONE, _CLOSED, _COUNTED = range(1, 4)
+_CLOSED = 2
 _MAPPED = bytes(10) + b"\xff\xff"
 
 
@@ -70,9 +71,7 @@ class PortStats:
     """
 
     frames_in: int
-    bytes_in: int
     frames_out: int
-    bytes_out: int
     malformed: int
     spoofed: int
     unknown: int
@@ -81,31 +80,16 @@ class PortStats:
     held: int
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Report:
-    kind: int
-    port: Port
-    error: int
-    stats: PortStats
-
-    @classmethod
-    def from_bytes(cls, message: bytes) -> Self:
-        if len(message) != _REPORT.size:
-            raise ProtocolError(f"the switch sent {len(message)} bytes, not {_REPORT.size}")
-        kind, port, node, error, *counters = _REPORT.unpack(message)
-        # The answer to a request about no port repeats its fields, which then mean nothing.
-        place = Port(PortKind(port % len(PortKind)), node)
-        return cls(kind, place, error, PortStats(*counters))
-
-
 class Switch:
     """A running switch. Make one with `Switch.running()`."""
 
     def __init__(self, process: asyncio.subprocess.Process, control: socket.socket) -> None:
         self._process = process
         self._control = control
-        self._answers: deque[asyncio.Future[_Report]] = deque()
-        self._closed: asyncio.Queue[Port | SwitchLost] = asyncio.Queue()
+        self._answers: deque[asyncio.Future[tuple[int, PortStats]]] = deque()
+        """For each pending request: an errno, and the counters."""
+        self._closed: list[Port] = []
+        self._changes = Changes()
         self._lost: SwitchLost | None = None
         self._ports: set[Port] = set()
 
@@ -127,7 +111,8 @@ class Switch:
                 )
             switch = cls(process, ours)
             try:
-                switch._listen()
+                ours.setblocking(False)
+                asyncio.get_running_loop().add_reader(ours, switch._read)
                 yield switch
             finally:
                 await switch._end()
@@ -142,7 +127,10 @@ class Switch:
 
         The caller closes its copy as soon as the node has it, or the node's death goes unseen.
         """
-        wire, port = _wire()
+        wire, port = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        # Only the buffer for sending counts with Unix sockets.
+        wire.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+        port.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SWITCH_BUFFER_BYTES)
         with port:
             try:
                 await self._ask(_ATTACH, Port(PortKind.NODE, node), fd=port.fileno())
@@ -204,22 +192,18 @@ class Switch:
     async def stats(self) -> dict[Port, PortStats]:
         """Return the counters of each port."""
         ports = sorted(self._ports, key=lambda port: (port.kind, port.node))
-        return {port: (await self._ask(_STATS, port)).stats for port in ports}
+        return {port: await self._ask(_STATS, port) for port in ports}
 
     async def wait_closed(self) -> Port:
         """Wait until the far end of a port has closed and return that port, each one once.
 
         Raises SwitchLost when the switch itself ends.
         """
-        event = await self._closed.get()
-        if isinstance(event, SwitchLost):
-            self._closed.put_nowait(event)
-            raise event
-        return event
-
-    def _listen(self) -> None:
-        self._control.setblocking(False)
-        asyncio.get_running_loop().add_reader(self._control, self._read)
+        while not self._closed:
+            if self._lost:
+                raise self._lost
+            await self._changes.wait()
+        return self._closed.pop(0)
 
     async def _end(self) -> None:
         asyncio.get_running_loop().remove_reader(self._control)
@@ -231,34 +215,24 @@ class Switch:
 
     async def _ask(
         self, kind: int, port: Port, *values: int, fd: int | None = None, frame: bytes = b""
-    ) -> _Report:
+    ) -> PortStats:
         if self._lost:
             raise self._lost
         fields = [kind, port.kind, port.node, *values]
         request = _REQUEST.pack(*fields, *[0] * (8 - len(fields)))
-        rights = (
-            [] if fd is None else [(socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", fd))]
-        )
         try:
-            self._control.sendmsg([request, frame], rights)
+            socket.send_fds(self._control, [request, frame], [] if fd is None else [fd])
         except OSError as error:
             raise self._lose(error.strerror or "gone") from error
-        answer: asyncio.Future[_Report] = asyncio.get_running_loop().create_future()
+        answer: asyncio.Future[tuple[int, PortStats]] = asyncio.get_running_loop().create_future()
         self._answers.append(answer)
         try:
             async with asyncio.timeout(ANSWER_DEADLINE_S):
-                report = await answer
+                refusal, stats = await answer
         except TimeoutError as error:
             raise self._lose(f"no answer in {ANSWER_DEADLINE_S} s") from error
-        self._note(kind, port, report.error)
-        return report
-
-    def _forget_closing(self, port: Port) -> None:
-        """Discard pending close events of a port that has been reattached or detached."""
-        events = [self._closed.get_nowait() for _ in range(self._closed.qsize())]
-        for event in events:
-            if event != port:
-                self._closed.put_nowait(event)
+        self._note(kind, port, refusal)
+        return stats
 
     def _note(self, kind: int, port: Port, error: int) -> None:
         """Raise the switch's error, or update the set of ports."""
@@ -267,7 +241,8 @@ class Switch:
         if error:
             raise SsiError(f"the switch refused node{port.node}: {os.strerror(error)}")
         if kind in (_ATTACH, _DETACH):
-            self._forget_closing(port)
+            # A pending close event is about the port's former peer.
+            self._closed = [other for other in self._closed if other != port]
             self._ports.discard(port)
         if kind == _ATTACH:
             self._ports.add(port)
@@ -283,36 +258,29 @@ class Switch:
         if not message:
             self._lose("ended unexpectedly")
             return
-        try:
-            report = _Report.from_bytes(message)
-        except ProtocolError as error:
-            self._lose(str(error))
+        if len(message) != _REPORT.size:
+            self._lose(f"the switch sent {len(message)} bytes, not {_REPORT.size}")
             return
-        if report.kind == _CLOSED:
-            self._ports.discard(report.port)
-            self._closed.put_nowait(report.port)
+        kind, port_kind, node, error, *counters = _REPORT.unpack(message)
+        if kind == _CLOSED:
+            port = Port(PortKind(port_kind), node)
+            self._ports.discard(port)
+            self._closed.append(port)
+            self._changes.notify()
         elif self._answers:
             answer = self._answers.popleft()
             # The future is done already if the caller was cancelled.
             if not answer.done():
-                answer.set_result(report)
+                answer.set_result((error, PortStats(*counters)))
 
     def _lose(self, why: str) -> SwitchLost:
         """Give up on the switch: fail all pending requests and waits."""
         if not self._lost:
             asyncio.get_running_loop().remove_reader(self._control)
             self._lost = SwitchLost(f"the network switch (process {self.pid}): {why}")
-            self._closed.put_nowait(self._lost)
+            self._changes.notify()
         for answer in self._answers:
             if not answer.done():
                 answer.set_exception(self._lost)
         self._answers.clear()
         return self._lost
-
-
-def _wire() -> tuple[socket.socket, socket.socket]:
-    """Return both ends of a node's wire; only the buffer for sending counts with Unix sockets."""
-    ends = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    for end, size in zip(ends, (SOCKET_BUFFER_BYTES, SWITCH_BUFFER_BYTES), strict=True):
-        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size)
-    return ends

@@ -630,7 +630,7 @@ def test_garbage_on_the_control_socket_is_refused_and_harmless() -> None:
         for _ in range(20000):
             rights = [rng.choice(ports).fileno() for _ in range(rng.choice([0, 0, 1, 2, 9]))]
             socket.send_fds(ours, [garbage(rng)], rights)
-            # Each message has one answer, DONE (1) or COUNTED (3); CLOSED (2) may come between.
+            # Each message has one answer, DONE (1); CLOSED (2) may come between.
             while ours.recv(96)[0] == 2:
                 pass
         # The switch may have kept one descriptor of the right type per port, but leaked none.
