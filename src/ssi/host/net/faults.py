@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, Self
+from typing import Annotated, Any, Self
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
@@ -25,18 +25,9 @@ ALL: Pair = (0, 0)
 class LinkFault:
     """The loss and delay of frames from one node to another."""
 
-    drop_ppm: int = 0
-    delay_us: int = 0
-    jitter_us: int = 0
-
-    def __post_init__(self) -> None:
-        for value, most in (
-            (self.drop_ppm, PPM),
-            (self.delay_us, LONGEST_DELAY_US),
-            (self.jitter_us, LONGEST_DELAY_US),
-        ):
-            if not 0 <= value <= most:
-                raise UsageError(f"{value} is not between 0 and {most}")
+    drop_ppm: Annotated[int, range(PPM + 1)] = 0
+    delay_us: Annotated[int, range(LONGEST_DELAY_US + 1)] = 0
+    jitter_us: Annotated[int, range(LONGEST_DELAY_US + 1)] = 0
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -78,8 +69,8 @@ class Faults:
         """Parse faults from a socket or a file; anything unexpected is a ProtocolError."""
         table = _table(body, {"groups", "links"})
         groups = wire.get(table, "groups", Sequence[frozenset[NodeNumber]])
+        links = dict(map(_link, wire.get_objects(table, "links")))
         try:
-            links = dict(map(_link, wire.get(table, "links", Sequence[wire.Message])))
             return cls(check_groups(groups), links)
         except UsageError as error:
             raise ProtocolError(str(error)) from error
@@ -145,10 +136,8 @@ def parse_drop(text: str) -> int:
 
 def parse_delay(text: str) -> tuple[int, int]:
     """Return delay and jitter in microseconds: ``50``, ``1.5s``, ``50ms±10ms``, ``50+-10``."""
-    delay, _, jitter = text.replace("+-", "±").replace("+/-", "±").partition("±")
-    if "±" in text or "+" in text:
-        return _microseconds(delay, text), _microseconds(jitter, text)
-    return _microseconds(delay, text), 0
+    delay, sign, jitter = text.replace("+-", "±").replace("+/-", "±").partition("±")
+    return _microseconds(delay, text), _microseconds(jitter, text) if sign else 0
 
 
 def _microseconds(text: str, whole: str) -> int:

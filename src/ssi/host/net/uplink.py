@@ -61,14 +61,6 @@ def uplink_of_cluster(address: str, number: int) -> Uplink:
     return Uplink(port, address, gateway, addresses.CLUSTER_GATEWAY_MAC)
 
 
-def find_passt() -> str:
-    """Return the path of passt, or raise NoUplink."""
-    passt = shutil.which("passt")
-    if not passt:
-        raise NoUplink("no uplink: passt is not installed", hint="apt-get install passt")
-    return passt
-
-
 def passt_argv(passt: str, uplink: Uplink, fd: int, ports: Sequence[Published]) -> list[str]:
     """Return the command line of the passt that serves `uplink` over the connected socket `fd`.
 
@@ -113,7 +105,9 @@ async def uplinked(
 
     No parent-death signal: the kernel clears it when passt enters its user namespace.
     """
-    passt = find_passt()
+    passt = shutil.which("passt")
+    if not passt:
+        raise NoUplink("no uplink: passt is not installed", hint="apt-get install passt")
     for port in ports:
         _check_free(port)
     ours, theirs = socket.socketpair()
@@ -140,7 +134,9 @@ async def uplinked(
                 with contextlib.suppress(SwitchLost):
                     await switch.detach_stream(uplink.port)
             finally:
-                await _end(process)
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                await process.wait()
 
 
 def _check_free(port: Published) -> None:
@@ -230,9 +226,3 @@ def _explain(log: IO[bytes], ports: Sequence[Published]) -> SsiError:
             return _port_taken(port)
     hint = "does this system allow user namespaces? try: unshare -Ur true"
     return NoUplink(f"no uplink: passt: {why}", hint=hint)
-
-
-async def _end(process: asyncio.subprocess.Process) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    await process.wait()
