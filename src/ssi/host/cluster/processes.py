@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
+from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
@@ -18,15 +19,14 @@ from ssi.host.cluster.spec import ClusterPlace
 TIMEOUT_S = 20.0
 TABLE = ["/usr/lib/ssi/command", "api-processes"]
 USERS = ["getent", "passwd"]
-MAX_NUMBER = 2**63
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Process:
     """One process of a node."""
 
-    pid: int
-    ppid: int
+    pid: Annotated[int, range(1, 2**63 + 1)]
+    ppid: wire.Natural
     node: int
     user: str
     state: str
@@ -39,12 +39,8 @@ def parse_processes(text: bytes, node: int, users: Mapping[int, str]) -> list[Pr
     found = []
     for message in map(wire.decode, text.splitlines()):
         uid = wire.get_int(message, "uid", 0, 2**32)
-        found.append(Process(
-            wire.get_int(message, "pid", 1, MAX_NUMBER),
-            wire.get_int(message, "ppid", 0, MAX_NUMBER), node, users.get(uid, str(uid)),
-            wire.get_text(message, "state"), wire.get_number(message, "time_s"),
-            wire.get_text(message, "command"),
-        ))  # fmt: skip
+        user = users.get(uid, str(uid))
+        found.append(wire.load(Process, {**message, "node": node, "user": user}))
     return found
 
 
@@ -69,8 +65,8 @@ def list_processes(
     With `everything`, include each node's kernel threads and daemons.
     """
     nodes = list_ready(place)
-    tables, users = asyncio.run(_collect(place, nodes, [*TABLE, *["--all"] * everything]))
-    names = next((parse_users(text) for text in users if isinstance(text, bytes)), {})
+    tables, passwd = asyncio.run(_collect(place, nodes, [*TABLE, *["--all"] * everything]))
+    names = parse_users(passwd) if isinstance(passwd, bytes) else {}
     found: list[Process] = []
     silent: dict[int, str] = {}
     for node, table in zip(nodes, tables, strict=True):
@@ -82,8 +78,8 @@ def list_processes(
 
 
 async def _collect(
-    place: ClusterPlace, nodes: Iterable[int], table: list[str]
-) -> tuple[list[bytes | Exception], list[bytes | Exception]]:
+    place: ClusterPlace, nodes: Sequence[int], table: list[str]
+) -> tuple[list[bytes | Exception], bytes | Exception]:
     async def try_(node: int, argv: list[str]) -> bytes | Exception:
         try:
             async with asyncio.timeout(TIMEOUT_S):
@@ -93,5 +89,4 @@ async def _collect(
 
     tables = await asyncio.gather(*(try_(node, table) for node in nodes))
     # getent runs afterwards, so as not to appear among the processes.
-    users = await asyncio.gather(*(try_(node, USERS) for node in list(nodes)[:1]))
-    return tables, users
+    return tables, await try_(nodes[0], USERS)
