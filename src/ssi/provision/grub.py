@@ -15,7 +15,7 @@ from ssi.common.errors import SsiError
 from ssi.common.machine import Machine
 from ssi.host.build.plan import staged
 from ssi.provision import disks
-from ssi.provision.ramdisk import render_cmdline, write_ramdisk
+from ssi.provision.ramdisk import render_cmdline, write_boot_files
 
 DIRECTORY = Path("/boot/grub")
 HOOK = "if [ -f $prefix/ssi/entry.cfg ]; then source $prefix/ssi/entry.cfg; fi\n"
@@ -44,9 +44,7 @@ def add_entry(machine: Machine, kernel: str, top: Path = DIRECTORY) -> None:
     """Make the node the default entry. The entry has copies, as apt removes old kernels."""
     with staged(top / "ssi") as directory:
         directory.mkdir(0o700)
-        for name in "vmlinuz", "initrd.img":
-            shutil.copy(f"/boot/{name}-{kernel}", directory / name)
-        write_ramdisk(machine, kernel, directory / "ramdisk")
+        write_boot_files(machine, kernel, directory)
         cmdline = shlex.join(shlex.split(render_cmdline(machine.node)))
         (directory / "entry.cfg").write_text(ENTRY.format(node=machine.node, cmdline=cmdline))
         os.sync()

@@ -11,7 +11,7 @@ from ssi.common.machine import Charter, Machine
 from ssi.host.build.plan import staged
 from ssi.node.warden.network import find_interface
 from ssi.provision import table
-from ssi.provision.ramdisk import render_cmdline, write_ramdisk
+from ssi.provision.ramdisk import render_cmdline, write_boot_files
 
 DIRECTORY = Path("/var/lib/ssi/netboot")
 LOADERS = ("/usr/lib/ipxe/undionly.kpxe", "/usr/lib/ipxe/snponly.efi")
@@ -32,9 +32,7 @@ def add_files(machine: Machine, kernel: str) -> None:
         shutil.copy(loader, DIRECTORY)
     with staged(DIRECTORY / f"node{machine.node}") as directory:
         directory.mkdir()
-        for name in "vmlinuz", "initrd.img":
-            shutil.copy(f"/boot/{name}-{kernel}", directory / name)
-        write_ramdisk(machine, kernel, directory / "ramdisk")
+        write_boot_files(machine, kernel, directory)
         (directory / "ramdisk").chmod(0o644)  # dnsmasq insists; DIRECTORY keeps users out
         (directory / "script").write_text(SCRIPT.format(cmdline=render_cmdline(machine.node)))
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import lzma
+import shutil
 import subprocess
 from collections.abc import Iterator
 from functools import partial
@@ -75,8 +76,10 @@ def _list_entries(machine: Machine, kernel: str) -> Iterator[cpio.Entry]:
     yield cpio.make_file("/etc/ssi/disks", "".join(f"{disk}\n" for disk in disks if disk).encode)
 
 
-def write_ramdisk(machine: Machine, kernel: str, target: Path) -> None:
-    """Write the ramdisk, which has the cluster's secret, for root alone."""
+def write_boot_files(machine: Machine, kernel: str, directory: Path) -> None:
+    """Write kernel, initramfs and ramdisk; only root may read the ramdisk, which has the secret."""
+    for name in "vmlinuz", "initrd.img":
+        shutil.copy(f"/boot/{name}-{kernel}", directory / name)
     entries = [
         *(
             dataclasses.replace(one, path=f"/ssi{one.path}")
@@ -87,6 +90,7 @@ def write_ramdisk(machine: Machine, kernel: str, target: Path) -> None:
         # Only the leader may start the mirror.
         cpio.make_file("/etc/mdadm/mdadm.conf", lambda: b"AUTO -all\n"),
     ]
+    target = directory / "ramdisk"
     target.touch(0o600)
     with target.open("wb") as file, zstandard.ZstdCompressor(1).stream_writer(file) as sink:
         cpio.write_archive(cpio.add_directories({entry.path: entry for entry in entries}), sink)
