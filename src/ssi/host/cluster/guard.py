@@ -19,8 +19,7 @@ import sys
 from pathlib import Path
 
 from ssi.host.cluster.halves import merge_halves
-from ssi.host.cluster.rundir import remove_runtime
-from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.spec import ClusterPlace, remove_runtime
 from ssi.host.uml.process import become_subreaper
 
 

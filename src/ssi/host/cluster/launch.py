@@ -21,8 +21,14 @@ from ssi.host.cluster.halves import merge_halves, split_root
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.member import read_tail
 from ssi.host.cluster.requests import Start
-from ssi.host.cluster.rundir import make_runtime, remove_runtime
-from ssi.host.cluster.spec import FIRST_ID, LAST_ID, ClusterPlace, ClusterSpec
+from ssi.host.cluster.spec import (
+    FIRST_ID,
+    LAST_ID,
+    ClusterPlace,
+    ClusterSpec,
+    make_runtime,
+    remove_runtime,
+)
 from ssi.host.cluster.stopping import END_S, listens, wait_unlocked
 from ssi.host.cluster.strays import end_strays
 from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk, lock_disk, try_lock
@@ -133,20 +139,11 @@ def _find_software(request: StartRequest) -> str:
     return _describe(software) if software.stat().st_mtime_ns <= root.stat().st_mtime_ns else ""
 
 
-def _renew_software(place: ClusterPlace, request: StartRequest, present: str) -> str | None:
-    """Renew our own files in the root if their version differs; return a note for the user.
-
-    The ssids of this version talk to the programs among these files.
-    """
-    software = request.software
-    if software is None or present == _describe(software):
-        return None
+def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> None:
+    """Renew our own files in the root: the ssids of this version talk to programs among them."""
+    installation = Installation(spec.kernel, spec.ramdisk, place.root, software)
     # The next start repeats an interrupted renewal, because the spec is written later.
-    install(
-        Installation(request.spec.kernel, request.spec.ramdisk, place.root, software),
-        place.logs / "renewal.log", lambda _: None,
-    )  # fmt: skip
-    return "ssi's own programs in the root were of another version, and are renewed"
+    install(installation, place.logs / "renewal.log", lambda _: None)
 
 
 def _write_spec(place: ClusterPlace, request: StartRequest, source: str, software: str) -> None:
@@ -252,6 +249,7 @@ def start_cluster(
     """
     check_images(request)
     place = ClusterPlace(request.spec.id)
+    notes = []
     with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
         with _uninterrupted():
             _make_directory(place)
@@ -264,11 +262,14 @@ def start_cluster(
                 hint=f"ssi stop {place.id}",
             )
         # The kernels of leftover nodes would write to the same root.
-        ended = len(list(end_strays(place)))
+        if ended := len(list(end_strays(place))):
+            notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
         merge_halves(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
         root = held.enter_context(_claimed_root(place))
-        renewed = _renew_software(place, request, software)
+        if request.software and software != _describe(request.software):
+            _renew_software(place, request.spec, request.software)
+            notes.append("ssi's own programs in the root were of another version, and are renewed")
         _write_spec(place, request, source, software)
         if request.spec.disks > 1:
             split_root(place)
@@ -285,9 +286,4 @@ def start_cluster(
         with _saving_logs(place):
             answer = ask(place, Start(list(request.nodes)), on_event)
         undo.pop_all()
-    notes = [str(note) for note in answer["notes"]]
-    if renewed:
-        notes.insert(0, renewed)
-    if ended:
-        notes.insert(0, f"ended the nodes that a killed supervisor had left: {ended}")
-    return place, notes
+    return place, [*notes, *map(str, answer["notes"])]

@@ -19,8 +19,7 @@ from ssi.common.errors import SsiError
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.launch import locked
 from ssi.host.cluster.requests import Status
-from ssi.host.cluster.rundir import remove_runtime
-from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
 from ssi.host.cluster.stopping import holds_lock, is_alive, wait_unlocked
 from ssi.host.cluster.strays import (
     ENDS_WITHIN_S,
@@ -49,7 +48,7 @@ def remove_leftovers(*, force: bool = False) -> Iterator[Removed]:
         for place in list_running():
             yield from _end_hung(place)
     # Nodes may be left without a run-time directory.
-    for place in sorted({*list_running(), *list_kept()}, key=lambda place: place.id):
+    for place in sorted({*list_running(), *list_kept()}):
         if not is_alive(place):
             with _claimed(place):
                 yield from _remove_runtime(place)
@@ -73,11 +72,9 @@ def forget_kept(cluster: int | None) -> Iterator[Removed]:
             yield Removed(place.id, f"its root, swap and logs in {place.state}")
 
 
-@contextlib.contextmanager
-def _claimed(place: ClusterPlace) -> Iterator[None]:
+def _claimed(place: ClusterPlace) -> contextlib.AbstractContextManager[object]:
     """Hold the cluster's lock, if the state directory exists, to keep `ssi start` out."""
-    with locked(place) if place.state.is_dir() else contextlib.nullcontext():
-        yield
+    return locked(place) if place.state.is_dir() else contextlib.nullcontext()
 
 
 def _remove_runtime(place: ClusterPlace) -> Iterator[Removed]:

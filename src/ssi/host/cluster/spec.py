@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A cluster's start options, and the paths of its files."""
+"""A cluster's start options, and its directories with the paths of their files."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ import dataclasses
 import json
 import os
 import re
+import shutil
 import zlib
 from pathlib import Path
 from typing import Any
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
-from ssi.host.paths import runtime_dir, state_dir
+from ssi.host.paths import make_own, runtime_dir, state_dir
 
 FIRST_ID = 10001
 LAST_ID = 19999
@@ -60,7 +61,7 @@ class ClusterSpec:
         return cls(**fields)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
+@dataclasses.dataclass(frozen=True, order=True, slots=True)
 class ClusterPlace:
     """The directories of one cluster."""
 
@@ -143,6 +144,20 @@ class ClusterPlace:
         return self.logs / "supervisor.log"
 
 
+def make_runtime(place: ClusterPlace) -> None:
+    """Make the run-time directory anew. The caller has the lock, and has ended the nodes."""
+    remove_runtime(place)
+    make_own(place.runtime.parent, "XDG_RUNTIME_DIR")
+    (place.runtime / "uml").mkdir(parents=True, mode=0o700)
+    place.runtime_link.symlink_to(place.runtime)
+
+
+def remove_runtime(place: ClusterPlace) -> None:
+    """Remove the run-time directory, if any, and its link in the state directory."""
+    shutil.rmtree(place.runtime, ignore_errors=True)
+    place.runtime_link.unlink(missing_ok=True)
+
+
 def parse_cluster(text: str) -> int:
     """Return the cluster number in `text`, or raise UsageError."""
     if not re.fullmatch("[0-9]{1,9}", text) or not FIRST_ID <= int(text) <= LAST_ID:
@@ -166,14 +181,14 @@ def _list_places(directory: Path, pattern: str) -> list[ClusterPlace]:
     if not directory.is_dir():
         return []
     found = (re.fullmatch(pattern, entry.name) for entry in directory.iterdir() if entry.is_dir())
-    return sorted((ClusterPlace(int(name[1])) for name in found if name), key=lambda p: p.id)
+    return sorted(ClusterPlace(int(name[1])) for name in found if name)
 
 
 def list_running() -> list[ClusterPlace]:
     """Return the clusters whose runtime directory exists: running, or left by a crash."""
     # The state directory of a running cluster may have been deleted.
     places = {*list_kept(), *_list_places(runtime_dir(), f"([0-9]{{5}})-{_name_state()}")}
-    return sorted((place for place in places if place.runtime.is_dir()), key=lambda p: p.id)
+    return sorted(place for place in places if place.runtime.is_dir())
 
 
 def list_kept() -> list[ClusterPlace]:

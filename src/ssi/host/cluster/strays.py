@@ -74,7 +74,7 @@ def _is_of(group: int, place: ClusterPlace) -> bool:
 def _is_ours(pid: int, session: int) -> bool:
     try:
         return Path(f"/proc/{pid}").stat().st_uid == os.getuid() and os.getsid(pid) == session
-    except (OSError, ProcessLookupError):
+    except OSError:
         return True  # the process has just ended, and is no reason to spare the others
 
 

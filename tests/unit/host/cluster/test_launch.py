@@ -11,8 +11,7 @@ import pytest
 
 from ssi.common.errors import SsiError
 from ssi.host.cluster.launch import GFS2_MAGIC, GFS2_SUPERBLOCK, StartRequest, start_cluster
-from ssi.host.cluster.rundir import make_runtime
-from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.cluster.spec import ClusterPlace, ClusterSpec, make_runtime
 from ssi.host.cluster.strays import find_strays
 from ssi.host.disk import lock_disk
 

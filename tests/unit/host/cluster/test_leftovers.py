@@ -18,8 +18,7 @@ import pytest
 from ssi.common.errors import SsiError
 from ssi.host.cluster.launch import locked
 from ssi.host.cluster.leftovers import forget_kept, remove_leftovers
-from ssi.host.cluster.rundir import make_runtime
-from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.spec import ClusterPlace, make_runtime
 from ssi.host.cluster.strays import find_strays
 
 PLACE = ClusterPlace(10001)

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.errors import SsiError, UsageError
-from ssi.host.cluster.rundir import make_runtime, remove_runtime
 from ssi.host.cluster.spec import (
     FIRST_ID,
     LAST_ID,
@@ -19,7 +18,9 @@ from ssi.host.cluster.spec import (
     choose_running,
     list_kept,
     list_running,
+    make_runtime,
     parse_cluster,
+    remove_runtime,
 )
 
 
