@@ -6,10 +6,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import logging
 import os
 import socket
 import struct
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -34,18 +34,17 @@ from ssi.host.cluster.requests import (
     Status,
     Stop,
 )
-from ssi.host.cluster.sessions import Commands, run_console
-from ssi.host.cluster.supervisor import LEAVE_S, Supervisor
+from ssi.host.cluster.sessions import Commands, run_console, send_packet_notice
+from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import Published
-
-logger = logging.getLogger(__name__)
 
 Answer = dict[str, Any]
 
 BEGIN_S = 10.0
 """The supervisor ends unless the start request arrives within this time."""
 
+LEAVE_S = 20.0
 POLL_S = 2.0
 
 
@@ -61,19 +60,17 @@ class _Client:
 class Control:
     """Serves requests to one supervisor."""
 
-    def __init__(self, supervisor: Supervisor, started: float) -> None:
+    def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
-        self._started = started
-        self._start_requested = False
+        self._started = time.time()
+        # `ssi start` may have died before sending its request.
+        self._deadline = asyncio.get_running_loop().call_later(BEGIN_S, supervisor.finished.set)
         self._commands = Commands(supervisor)
         self._clients: dict[Line, _Client] = {}
         """The clients that receive notices about the cluster."""
         self._unreported: dict[int, Loss] = {}
         """The losses that no user at a terminal has seen."""
         supervisor.on_lost = self._on_lost
-        self.finished = asyncio.Event()
-        """Set when the cluster is to end."""
-        supervisor.on_end = self.finished.set
         self._requests = Dispatcher[[Line], Awaitable[Answer | None]](Request.TAG)
         self._requests.on(Start, self._start)
         self._requests.on(Add, self._boot)
@@ -93,15 +90,9 @@ class Control:
         path.chmod(0o600)
         os.write(ready, b"1")
         os.close(ready)
-        # `ssi start` may have died before sending its request.
-        asyncio.get_running_loop().call_later(BEGIN_S, self._end_unless_started)
         # Not `async with`: since Python 3.12 that waits for all clients, and monitors stay.
         with contextlib.closing(server):
-            await self.finished.wait()
-
-    def _end_unless_started(self) -> None:
-        if not self._start_requested:
-            self.finished.set()
+            await self._supervisor.finished.wait()
 
     async def _serve_one(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         line = Line(reader, writer)
@@ -121,7 +112,7 @@ class Control:
             raise ProtocolError(f"unknown request {name!r:.40}")
         # A console is a user's screen, and `ssi ls` and monitors show losses themselves.
         if name not in {Attach.KIND, Status.KIND, Facts.KIND}:
-            notify = self._commands.notify if name == Exec.KIND else _send_notice
+            notify = send_packet_notice if name == Exec.KIND else _send_notice
             client = _Client(partial(notify, line), request.get("person") is True)
             self._clients[line] = client
             if client.person:
@@ -174,7 +165,7 @@ class Control:
 
     async def _start(self, request: Start, line: Line) -> Answer:
         started = False
-        self._start_requested = True
+        self._deadline.cancel()
         try:
             await self._supervisor.open_address()
             answer = await self._boot(request, line)
@@ -182,7 +173,7 @@ class Control:
             return answer
         finally:
             if not started:
-                self.finished.set()
+                self._supervisor.finished.set()
 
     async def _rm(self, request: Remove, _: Line) -> Answer:
         for node in request.nodes:
@@ -191,13 +182,13 @@ class Control:
                 self._supervisor.find(node)
         await self._supervisor.crash(request.nodes)
         if not self._supervisor.members:
-            self.finished.set()
-        return {"nodes": sorted(request.nodes), "ends": self.finished.is_set()}
+            self._supervisor.finished.set()
+        return {"nodes": sorted(request.nodes), "ends": self._supervisor.finished.is_set()}
 
     async def _stop(self, request: Stop, _: Line) -> Answer:
         timeout_s = LEAVE_S if request.within_s is None else request.within_s
         killed = await self._supervisor.stop(timeout_s=timeout_s)
-        self.finished.set()
+        self._supervisor.finished.set()
         return {"killed": killed}
 
     async def _status(self, _: Status, __: Line) -> Answer:

@@ -72,9 +72,7 @@ class Fencing:
 
     async def _wait_for_other_side(self, requester: int, victim: int) -> Verdict:
         judge = self._arbiter.judge
-        try:
-            async with asyncio.timeout(self._grace_s):
-                await self._changes.wait_for(lambda: judge(requester, victim) is not Verdict.WAIT)
-        except TimeoutError:
-            return judge(requester, victim, final=True)
-        return judge(requester, victim)
+        in_time = await self._changes.wait_within(
+            self._grace_s, lambda: judge(requester, victim) is not Verdict.WAIT
+        )
+        return judge(requester, victim, final=not in_time)

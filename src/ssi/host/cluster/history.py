@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A cluster's history: the logs of its nodes and of its supervisor, merged in order."""
+"""A cluster's history on the host: logs that outlive their nodes, and are read merged in order."""
 
 from __future__ import annotations
 
@@ -10,18 +10,36 @@ import select
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from ssi.common.errors import SsiError, UsageError
+from ssi.common.errors import ProtocolError, SsiError, UsageError
+from ssi.common.hostmessages import Log
 from ssi.common.logline import HOST, LogLine, now_us, parse_line, split_text
-from ssi.common.rotating import older
+from ssi.common.rotating import append, older
 from ssi.common.tail import Tail
 from ssi.common.watch import Watch
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+
+LIMIT = 8 << 20
+"""Bytes of a node's log; twice that are kept."""
 
 SETTLE_MS = 300
 """Simultaneous messages of several nodes may take this long to reach their logs."""
 
 POLL_MS = 1000
 """inotify does not report the removal of a directory while its files are open."""
+
+
+def append_log(place: ClusterPlace, node: int, log: Log) -> None:
+    """Append one line of a node to its log."""
+    # The node uses the host's clock, so a time in the future is wrong.
+    time_us = min(log.time, now_us())
+    if not re.fullmatch("[a-z_]{1,16}", log.source):
+        raise ProtocolError(f"field 'source' is {log.source!r:.60}")
+    text = "".join(
+        f"{LogLine(time_us, node, log.view, log.source, part)}\n" for part in split_text(log.text)
+    )
+    # A full disk or a deleted directory must not stop the cluster.
+    with contextlib.suppress(OSError):
+        append(place.node_log(node), text, LIMIT)
 
 
 def choose_logs(cluster: int | None) -> ClusterPlace:
@@ -111,21 +129,18 @@ class History:
         Raises BrokenPipeError when the descriptor `output` loses its reader.
         """
         with contextlib.closing(Watch([self._directory])) as watch:
-            yield from self._follow(watch, output)
-
-    def _follow(self, watch: Watch, output: int) -> Iterator[list[LogLine]]:
-        poll = select.poll()
-        poll.register(watch, select.POLLIN)
-        poll.register(output, 0)  # poll always reports errors and hangups
-        waiting: list[LogLine] = []
-        while True:
-            watch.clear()  # before reading, so that any later change wakes the poll
-            if not self._directory.is_dir():
-                return
-            waiting = sorted(waiting + self.read(), key=lambda line: line.time_us)
-            settled_us = now_us() - SETTLE_MS * 1000
-            yield [line for line in waiting if line.time_us <= settled_us]
-            waiting = [line for line in waiting if line.time_us > settled_us]
-            events = dict(poll.poll(SETTLE_MS if waiting else POLL_MS))
-            if output in events:
-                raise BrokenPipeError
+            poll = select.poll()
+            poll.register(watch, select.POLLIN)
+            poll.register(output, 0)  # poll always reports errors and hangups
+            waiting: list[LogLine] = []
+            while True:
+                watch.clear()  # before reading, so that any later change wakes the poll
+                if not self._directory.is_dir():
+                    return
+                waiting = sorted(waiting + self.read(), key=lambda line: line.time_us)
+                settled_us = now_us() - SETTLE_MS * 1000
+                yield [line for line in waiting if line.time_us <= settled_us]
+                waiting = [line for line in waiting if line.time_us > settled_us]
+                events = dict(poll.poll(SETTLE_MS if waiting else POLL_MS))
+                if output in events:
+                    raise BrokenPipeError

@@ -6,14 +6,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
-import time
-from functools import partial
 
 from ssi.common.hostmessages import Log
 from ssi.common.logline import HOST, LineFormatter
 from ssi.host.cluster.control import Control
 from ssi.host.cluster.diskspace import watch_disk_space
-from ssi.host.cluster.nodelogs import append_log
+from ssi.host.cluster.history import append_log
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.net.switch import Switch
@@ -26,9 +24,9 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> None:
     spec = ClusterSpec.from_json(place.spec.read_text())
     async with Switch.running() as switch, asyncio.TaskGroup() as group:
         supervisor = Supervisor(spec, switch, group, root)
-        supervisor.dispatcher.on(Log, partial(append_log, place))
-        control = Control(supervisor, time.time())
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, control.finished.set)
+        supervisor.dispatcher.on(Log, lambda log, member: append_log(place, member.number, log))
+        control = Control(supervisor)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, supervisor.finished.set)
         watching = [
             group.create_task(supervisor.watch_switch()),
             group.create_task(supervisor.cpus.watch()),

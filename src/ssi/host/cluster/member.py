@@ -9,11 +9,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-from ssi.common.hostmessages import PhaseName
+from ssi.common.hostmessages import Membership, PhaseName
 from ssi.host.cluster.health import Health
 from ssi.host.uml.node import VirtualNode
 
 TAIL = 6
+NO_VIEW = Membership(view=0, members=(), init=0)
 
 NO_MEMORY = "the node has run out of memory; give nodes more with `ssi start -m`"
 CAUSES = {
@@ -37,10 +38,7 @@ class Member:
     health: Health = dataclasses.field(default_factory=Health)
     ring: tuple[int, ...] = ()
     quorate: bool = False
-    view: int = 0
-    """The number of the node's view, whose members and init node follow."""
-    view_members: tuple[int, ...] = ()
-    init_node: int = 0
+    membership: Membership = NO_VIEW
     going: str = ""
     """The kind of cluster shutdown that this node reports: poweroff, halt or reboot."""
     why: str | None = None
@@ -77,10 +75,11 @@ class Member:
 
     def row(self) -> dict[str, Any]:
         """Return the node's state for `ssi ls -v` and --json."""
+        membership = self.membership
         return {
             "node": self.number, "state": self.phase, "ring": list(self.ring),
-            "quorate": self.quorate, "view": self.view, "members": list(self.view_members),
-            "init_node": self.init_node or None, "trouble": self.explain_trouble(),
+            "quorate": self.quorate, "view": membership.view, "members": list(membership.members),
+            "init_node": membership.init or None, "trouble": self.explain_trouble(),
             "pid": self.virtual.process.group,
         }  # fmt: skip
 

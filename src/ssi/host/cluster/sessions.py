@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import itertools
+import signal
 from typing import Any
 
 from ssi.common import packets, wire
@@ -17,14 +18,11 @@ from ssi.common.errors import NodeLost, ProtocolError
 from ssi.common.hostmessages import ConsoleSize, StreamMark
 from ssi.common.line import Line
 from ssi.common.packets import Kind, Packet
-from ssi.common.wire import Message
 from ssi.host.cluster.member import Member
 from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, ConsoleSeen, Exec
 from ssi.host.cluster.streamline import StreamLine
 from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.uml.console import BEHIND
-
-SIGHUP = 1
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -45,7 +43,7 @@ class Commands:
         self._running: dict[int, _Running] = {}
         self._lines: dict[int, StreamLine] = {}
         supervisor.dispatcher.on(StreamMark, self._on_mark)
-        supervisor.on_loss.append(self._lose)
+        supervisor.on_daemon_end = self._lose
 
     def _line_of(self, member: Member) -> StreamLine:
         line = self._lines.get(member.number)
@@ -74,10 +72,6 @@ class Commands:
                 running.client.write(lost)
                 running.ended.set_result(None)
 
-    def notify(self, client: Line, text: str) -> None:
-        """Send a notice about the cluster to the client of a command."""
-        client.write(packets.encode_object(Kind.NOTICE, {"text": text}))
-
     async def run(self, request: Exec, client: Line) -> None:
         """Run a client's command to its end. Behind the request both sides send packets."""
         node = request.node
@@ -95,11 +89,16 @@ class Commands:
             await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
             if not ended.done():
                 # The client is gone: the command gets SIGHUP, as after a terminal's hangup.
-                line.send(packets.encode_numbers(Kind.SIGNAL, SIGHUP, number=number))
+                line.send(packets.encode_numbers(Kind.SIGNAL, signal.SIGHUP, number=number))
                 forwarding.result()
         finally:
             forwarding.cancel()
             del self._running[number]
+
+
+def send_packet_notice(client: Line, text: str) -> None:
+    """Send a notice about the cluster to the client of a command."""
+    client.write(packets.encode_object(Kind.NOTICE, {"text": text}))
 
 
 async def _pass_on(client: Line, line: StreamLine, number: int) -> None:
@@ -126,22 +125,19 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
         if behind <= BEHIND:
             client.post(ConsoleOutput(data))
 
-    def handle(message: Message) -> None:
-        nonlocal behind
-        if typed := ConsoleInput.match(message):
-            console.type(typed.data)
-        elif size := ConsoleSize.match(message):
-            member.virtual.line.post(size)
-        elif seen := ConsoleSeen.match(message):
-            behind = max(0, behind - seen.bytes)
-
     async def listen() -> None:
+        nonlocal behind
         async for message in client.messages():
-            handle(message)
+            if typed := ConsoleInput.match(message):
+                console.type(typed.data)
+            elif size := ConsoleSize.match(message):
+                member.virtual.line.post(size)
+            elif seen := ConsoleSeen.match(message):
+                behind = max(0, behind - seen.bytes)
 
-    if request.past and (past := console.past):
-        show(past)
-    console.attach(show)
+    if request.past and console.past:
+        show(console.past)
+    console.watchers.add(show)
     listening = asyncio.create_task(listen())
     lost = asyncio.create_task(
         supervisor.changes.wait_for(lambda: supervisor.members.get(node) is not member)
@@ -150,6 +146,6 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
         await asyncio.wait({listening, lost}, return_when=asyncio.FIRST_COMPLETED)
         return {"lost": lost.done(), "reboots": member.going == "reboot"}
     finally:
-        console.detach(show)
+        console.watchers.discard(show)
         listening.cancel()
         lost.cancel()

@@ -59,7 +59,8 @@ class StreamLine:
                 packets = self._parser.feed(data)
             except ProtocolError as error:
                 logger.warning("refused from node%d: %s", self.member.number, error)
-                self._reset()
+                self._lose(self.member.number)
+                self.member.virtual.line.post(ResetStreams())
                 continue
             for packet in packets:
                 self._on_packet(self.member, packet)
@@ -68,7 +69,3 @@ class StreamLine:
         """Queue outgoing packets until the node sends a new mark."""
         self._synchronized = False
         self._parser.skip_to(os.urandom(MARK_BYTES))
-
-    def _reset(self) -> None:
-        self._lose(self.member.number)
-        self.member.virtual.line.post(ResetStreams())

@@ -64,7 +64,6 @@ BATCH = 8
 
 BOOT_S = 60.0
 BOOT_EACH_S = 6.0
-LEAVE_S = 20.0
 STOPPING_S = 60.0
 DRAIN_S = 1.0
 
@@ -90,12 +89,13 @@ class Supervisor:
         self.changes = Changes()
         self.dispatcher = Dispatcher[[Member], None]()
         """Handles the messages of the host lines."""
-        self.on_loss: list[Callable[[int], None]] = []
+        self.on_daemon_end: Callable[[int], None] = lambda _: None
+        """Called with a node whose ssid has ended, alone or with the node."""
         self.losses: dict[int, Loss] = {}
         """Nodes that were lost unasked, until they are added again or removed."""
         self.on_lost: Callable[[Loss], None] = lambda _: None
-        self.on_end: Callable[[], None] = lambda: None
-        """Called when the nodes have shut the cluster down."""
+        self.finished = asyncio.Event()
+        """Set when the cluster is to end."""
         self._group = group
         self._root = root
         self._arbiter = Arbiter()
@@ -170,26 +170,26 @@ class Supervisor:
         booted = await asyncio.gather(
             *(self._boot(node, timeout_s) for node in nodes), return_exceptions=True
         )
-        started: dict[int, Member] = {}
-        for node, outcome in zip(nodes, booted, strict=True):
+        started: list[Member] = []
+        for outcome in booted:
             if isinstance(outcome, BaseException):
                 raise outcome
-            started[node] = outcome
+            started.append(outcome)
+
+        def is_well(member: Member) -> bool:
+            # Other nodes may wait for a troubled node that holds the lock of the first mount.
+            return self._is_alive(member) and not member.trouble
 
         def all_up_or_one_lost() -> bool:
-            lost = any(self.members.get(n) is not started[n] for n in nodes)
-            # Other nodes may wait for a troubled node that holds the lock of the first mount.
-            troubled = any(started[n].trouble for n in nodes)
-            return lost or troubled or all(started[n].ready for n in nodes)
+            return not all(map(is_well, started)) or all(member.ready for member in started)
 
         await self.changes.wait_within(timeout_s, all_up_or_one_lost)
-
         # Check first the nodes that caused a failure.
-        def only_waited(member: Member) -> bool:
-            return self.members.get(member.number) is member and not member.trouble
-
-        for member in sorted(started.values(), key=only_waited):
+        for member in sorted(started, key=is_well):
             self._check_up(member, timeout_s)
+
+    def _is_alive(self, member: Member) -> bool:
+        return self.members.get(member.number) is member
 
     async def _wait_noticed(self, node: int, timeout_s: float) -> None:
         """Wait until no voter sees an earlier boot of `node` in its ring."""
@@ -208,7 +208,7 @@ class Supervisor:
         reason = reason or read_tail(self.place.console_log(node))
         reason = reason or read_tail(self.place.uml_log(node))
         logs = f"the node's logs are {self.place.logs}/node{node}.*"
-        if self.members.get(node) is not member:
+        if not self._is_alive(member):
             raise NodeLost(f"node{node} died while it booted: {reason}", hint=logs)
         if member.trouble:
             raise SsiError(f"node{node}: {member.trouble}", hint=logs)
@@ -280,7 +280,7 @@ class Supervisor:
                 running.set_exception(problem)
         finally:
             await self.switch.detach(node)
-            if member is not None and self.members.get(node) is member:
+            if member is not None and self._is_alive(member):
                 self._remove(member, status)
 
     def _disk_of(self, node: int) -> Path | None:
@@ -342,26 +342,21 @@ class Supervisor:
         if member.boot:
             self._deaths[member.number] = Died(member.number, member.boot, member.phase == "left")
             self._send_all(self._deaths[member.number])
-        for lose in self.on_loss:
-            lose(member.number)
+        self.on_daemon_end(member.number)
         self.changes.notify()
         if member.going == "reboot":
             self._rebooting.add(member.number)
         if member.going and not self.members and not self._stopping:
-            self._end_or_reboot()
+            if self._rebooting:
+                self._group.create_task(self._reboot(sorted(self._rebooting)))
+                self._rebooting.clear()
+            else:
+                self.finished.set()
 
     def _note_loss(self, node: int, why: str) -> None:
         self.losses[node] = Loss(node, time.time(), why)
         logger.warning("%s", self.losses[node])
         self.on_lost(self.losses[node])
-
-    def _end_or_reboot(self) -> None:
-        nodes = sorted(self._rebooting)
-        self._rebooting.clear()
-        if nodes:
-            self._group.create_task(self._reboot(nodes))
-        else:
-            self.on_end()
 
     async def _reboot(self, nodes: list[int]) -> None:
         logger.info("reboot: starting node %s", fold_nodes(nodes))
@@ -379,7 +374,7 @@ class Supervisor:
 
         await asyncio.gather(*map(start_alone, nodes))
         if not self.members:
-            self.on_end()
+            self.finished.set()
 
     async def crash(self, nodes: Collection[int], why: str = "") -> None:
         """Kill `nodes`, as a power failure would; return when they are gone.
@@ -392,11 +387,9 @@ class Supervisor:
                 victim.why = why
             self._arbiter.condemned(victim.number)
         await asyncio.gather(*(victim.virtual.process.kill() for victim in victims))
-        await self.changes.wait_for(
-            lambda: not any(self.members.get(v.number) is v for v in victims)
-        )
+        await self.changes.wait_for(lambda: not any(map(self._is_alive, victims)))
 
-    async def stop(self, *, timeout_s: float = LEAVE_S) -> list[int]:
+    async def stop(self, *, timeout_s: float) -> list[int]:
         """Order all nodes to leave in order; kill and return the nodes that miss the deadline."""
         self._stopping = True
         self._send_all(LeaveCluster())
@@ -448,8 +441,7 @@ class Supervisor:
         if hello.restarted:
             logger.warning("node%d: its daemon was restarted", member.number)
             member.health.note_restart(time.monotonic())
-            for lose in self.on_loss:
-                lose(member.number)
+            self.on_daemon_end(member.number)
             for order in self._arbiter.standing_orders(member.number):
                 member.virtual.line.post(order.value)
             member.virtual.line.post(ExpectedVotes(self._arbiter.expected_votes))
@@ -479,9 +471,7 @@ class Supervisor:
         self.changes.notify()
 
     def _on_membership(self, membership: Membership, member: Member) -> None:
-        member.view = membership.view
-        member.view_members = tuple(membership.members)
-        member.init_node = membership.init
+        member.membership = membership
         self.changes.notify()
 
     def _on_going(self, going: Going, member: Member) -> None:

@@ -15,8 +15,6 @@ BUFFER_BYTES = 32 * 1024
 BEHIND = 1 << 20
 """Bytes that may be pending for a client that does not read; further output is dropped."""
 
-Watcher = Callable[[bytes], None]
-
 
 class Console:
     """The host's end of a node's console."""
@@ -33,7 +31,8 @@ class Console:
         self._log = log.open("ab", buffering=0)
         self.past = b""
         """The console's most recent output."""
-        self._watchers: set[Watcher] = set()
+        self.watchers: set[Callable[[bytes], None]] = set()
+        """Each is called with the console's new output."""
         self._typed = bytearray()
         asyncio.get_running_loop().add_reader(self._saying, self._read)
 
@@ -50,16 +49,8 @@ class Console:
         with contextlib.suppress(OSError):  # a full disk must not end the node
             self._log.write(data)
         self.past = (self.past + data)[-BUFFER_BYTES:]
-        for watcher in tuple(self._watchers):
+        for watcher in tuple(self.watchers):
             watcher(data)
-
-    def attach(self, watcher: Watcher) -> None:
-        """Call `watcher` with the console's output from now on."""
-        self._watchers.add(watcher)
-
-    def detach(self, watcher: Watcher) -> None:
-        """Call `watcher` no more."""
-        self._watchers.discard(watcher)
 
     def type(self, data: bytes) -> None:
         """Type `data` at the console."""

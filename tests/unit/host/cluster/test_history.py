@@ -7,8 +7,6 @@ import contextlib
 import os
 import threading
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
@@ -17,9 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.common.hostmessages import Log
 from ssi.common.logline import LogLine, now_us, parse_line
-from ssi.host.cluster import nodelogs
-from ssi.host.cluster.history import History, choose_logs
-from ssi.host.cluster.nodelogs import append_log
+from ssi.host.cluster.history import History, append_log, choose_logs
 from ssi.host.cluster.spec import ClusterPlace
 
 
@@ -33,9 +29,8 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ClusterPlace:
 
 
 def send_log(place: ClusterPlace, node: int, **fields: object) -> None:
-    member: Any = SimpleNamespace(number=node)
     message = {"is": "log", "time": 1000, "view": 2, "source": "ssid", "text": "x"}
-    append_log(place, wire.load(Log, {**message, **fields}), member)
+    append_log(place, node, wire.load(Log, {**message, **fields}))
 
 
 def write(place: ClusterPlace, node: int, *lines: str | tuple[int, str]) -> None:
@@ -86,7 +81,7 @@ def test_a_directory_that_is_gone_does_no_harm(place: ClusterPlace) -> None:
 
 
 def test_logs_have_a_limit(place: ClusterPlace, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(nodelogs, "LIMIT", 1000)
+    monkeypatch.setattr("ssi.host.cluster.history.LIMIT", 1000)
     for number in range(100):
         send_log(place, 3, time=number, text=f"{number}")
     assert place.node_log(3).stat().st_size <= 1000
