@@ -138,12 +138,8 @@ def _read_container_limit_mib() -> int:
         return sys.maxsize
 
 
-def _existing(directory: Path) -> Path:
-    return next(path for path in (directory, *directory.parents) if path.exists())
-
-
 def _check_free(name: str, need: Need, directory: Path, wanted_mib: int, remedy: str) -> Check:
-    base = _existing(directory)
+    base = next(path for path in (directory, *directory.parents) if path.exists())
     free = shutil.disk_usage(base).free >> 20
     trouble = None
     if free < wanted_mib:

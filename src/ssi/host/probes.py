@@ -30,10 +30,6 @@ def _filter_calls() -> int:
     return 0 if error == errno.EFAULT else error
 
 
-def _be_traced() -> int:
-    return _errno(_libc.ptrace(PTRACE_TRACEME, 0, None, None))
-
-
 def _try_in_child(attempt: Callable[[], int]) -> str | None:
     """Run `attempt`, which returns an errno, in a child process; return the error, if any."""
     pid = os.fork()
@@ -52,7 +48,7 @@ def try_seccomp() -> str | None:
 
 def try_ptrace() -> str | None:
     """Return why a process may not be traced by its parent, None when it may."""
-    return _try_in_child(_be_traced)
+    return _try_in_child(lambda: _errno(_libc.ptrace(PTRACE_TRACEME, 0, None, None)))
 
 
 def try_executable_memory() -> str | None:

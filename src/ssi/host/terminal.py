@@ -11,15 +11,15 @@ from collections.abc import Iterator
 
 
 @contextlib.contextmanager
-def raw_terminal() -> Iterator[bool]:
-    """Have every key reach the node; yields whether standard input is a terminal."""
+def raw_terminal() -> Iterator[None]:
+    """Have every key reach the node, if standard input is a terminal."""
     if not os.isatty(0):
-        yield False
+        yield
         return
     before = termios.tcgetattr(0)
     try:
         # TCSADRAIN keeps input that was typed already.
         tty.setraw(0, termios.TCSADRAIN)
-        yield True
+        yield
     finally:
         termios.tcsetattr(0, termios.TCSADRAIN, before)
