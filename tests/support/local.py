@@ -6,20 +6,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import os
 import socket
 import threading
+import types
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from ssi.common import frames
+from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.changes import Changes
 from ssi.node.base.listening import open_listener
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
-from ssi.node.daemon.applets.api import Api
-from ssi.node.daemon.applets.query import Query
+from ssi.node.daemon.applets.command import Invocation, serve_applets
 from ssi.node.userland.local import Applet, LocalServer
 
 _T = TypeVar("_T")
@@ -113,13 +115,14 @@ def read_answer(line: socket.socket) -> tuple[int, str, str]:
 
 @contextlib.contextmanager
 def serving(
-    directory: Path, cluster: SmallCluster | None = None, **applets: Applet
+    directory: Path, cluster: SmallCluster | None = None, space: object = None, **applets: Applet
 ) -> Iterator[Serving]:
     """Serve `applets` and those of `cluster` in `directory`."""
     server = LocalServer(open_listener(directory))
     cluster = cluster or SmallCluster(1, 2)
-    for kind in (Query, Api):
-        kind("small", cast("Any", cluster)).register(server)
+    settings = types.SimpleNamespace(cluster="small", addresses=(CLUSTER_ADDRESS,))
+    parts = cast("Any", (settings, cluster, None, space, None, None))
+    serve_applets(server, functools.partial(Invocation, *parts))
     for name, applet in applets.items():
         server.serve(name, applet)
     ready: list[tuple[asyncio.AbstractEventLoop, asyncio.Task[None]]] = []

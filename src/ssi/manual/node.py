@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
-import importlib
-import pkgutil
 import re
 import sys
 import textwrap
 from pathlib import Path
 
 from ssi.manual.page import Sections, add_parser, read_texts, write_pages
-from ssi.node.daemon import applets
+from ssi.node.daemon.applets.command import PARSERS
 
 DECLARATION = re.compile(r"/\*(.*)\*/\n(.*\);)", re.DOTALL)
 
@@ -29,12 +27,11 @@ def describe_header(header: str) -> Sections:
 
 
 def list_pages(header: Path) -> dict[str, Sections]:
-    """Return all pages. An applet module names its commands' parsers in PARSERS."""
+    """Return all pages. A command that only the root's scripts call has no text, and no page."""
     pages = read_texts("node.toml")
-    for module in pkgutil.iter_modules(applets.__path__, f"{applets.__name__}."):
-        for make in getattr(importlib.import_module(module.name), "PARSERS", ()):
-            parser = make()
-            pages[f"{parser.prog}.1"] = add_parser(pages[f"{parser.prog}.1"], parser)
+    for name, make_parser in PARSERS.items():
+        if text := pages.get(f"{name}.1"):
+            pages[f"{name}.1"] = add_parser(text, make_parser())
     pages["libssi.3"] = describe_header(header.read_text(encoding="utf-8")) | pages["libssi.3"]
     return pages
 

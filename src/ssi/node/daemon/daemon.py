@@ -19,19 +19,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.members import Members
 from ssi.node.daemon import withdrawal
-from ssi.node.daemon.applets.api import Api
-from ssi.node.daemon.applets.fastnode import Fastnode
-from ssi.node.daemon.applets.init import InitApplets
-from ssi.node.daemon.applets.loadlevel import Loadlevel
-from ssi.node.daemon.applets.migrate import Migrate
-from ssi.node.daemon.applets.onall import Onall
-from ssi.node.daemon.applets.onnode import Onnode
-from ssi.node.daemon.applets.process import ProcessApplets
-from ssi.node.daemon.applets.query import Query
-from ssi.node.daemon.applets.registers import RegisterApplet
-from ssi.node.daemon.applets.saved import SavedApplets
-from ssi.node.daemon.applets.services import ServiceApplet
-from ssi.node.daemon.applets.spawndaemon import KeepaliveApplets
+from ssi.node.daemon.applets.command import Invocation, serve_applets
 from ssi.node.daemon.boot import Boot
 from ssi.node.daemon.leave import leave
 from ssi.node.daemon.shared import Shared
@@ -108,18 +96,8 @@ async def run(  # noqa: PLR0915 - only wiring
             settings, cluster, ics, host, leveller.loads.list_all, space.connections
         )
         local = LocalServer(listener, prepare=lambda: cluster.wait_known(timeout_s=KNOWN_S))
-        for applets in (
-            Query(settings.cluster, cluster, settings.addresses), Api(settings.cluster, cluster),
-            InitApplets(cluster), RegisterApplet(cluster), ServiceApplet(cluster, lineages),
-            KeepaliveApplets(cluster, space.foreign),
-            Onall(ics, cluster), ProcessApplets(space.foreign, space.locator, launcher),
-            Onnode(cluster, ics, space, leveller), Fastnode(leveller.loads),
-            Loadlevel(cluster, leveller),
-            Migrate(space.departures, space.obstacles, space.members, space.pinning),
-            Feed(settings.interface, cluster, ics, space),
-            SavedApplets(space.saves, space.restarts),
-        ):  # fmt: skip
-            applets.register(local)
+        serve_applets(local, partial(Invocation, settings, cluster, ics, space, leveller, lineages))
+        Feed(settings.interface, cluster, ics, space).register(local)
 
         async def open_node() -> None:
             async with asyncio.TaskGroup() as services:

@@ -6,18 +6,20 @@ docs/internals/protocol.md names every key. A record ends with an empty line.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 
 from ssi.common.addresses import node_address
 from ssi.common.errors import UsageError
 from ssi.common.nodes import MAX_NODE, parse_node
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.view import Transition, View
+from ssi.node.daemon.applets.command import Invocation, applet
 from ssi.node.daemon.applets.query import change_state
-from ssi.node.userland.local import Applet, LocalServer, Output, Request
+from ssi.node.userland.local import Request
 
 MAX_DIGITS = 19
 """As many digits as surely fit into 64 bits."""
+
+_Render = Callable[..., str]
 
 
 def render_record(fields: Iterable[tuple[str, object]]) -> str:
@@ -51,14 +53,18 @@ def _take_args(request: Request, *names: str) -> tuple[str, ...]:
     return args
 
 
-def _make_applet(render: Callable[..., str], names: Sequence[str]) -> Applet:
-    """Return an applet that passes its arguments to `render` and writes the result."""
+def _query(name: str, *args: str) -> Callable[[_Render], _Render]:
+    """Declare an applet that passes its arguments to a function and writes the result."""
 
-    async def run(request: Request, output: Output) -> int:
-        await output.write(render(*_take_args(request, *names)))
-        return 0
+    def declare(render: _Render) -> _Render:
+        @applet(name)
+        async def run(call: Invocation) -> int:
+            await call.output.write(render(call, *_take_args(call.request, *args)))
+            return 0
 
-    return run
+        return render
+
+    return declare
 
 
 def _parse_number(text: str) -> int:
@@ -77,98 +83,84 @@ WHICH: dict[str, tuple[int, Callable[[int, int], bool]]] = {
 }
 
 
-class Api:
-    """The applets named api-..."""
+@_query("api-cluster")
+def _render_cluster(call: Invocation) -> str:
+    view = call.view
+    return render_record([
+        ("name", call.settings.cluster), ("node", call.cluster.node), ("max_nodes", MAX_NODE),
+        ("view", view.number), ("init_node", view.init_node or 0), ("transition", view.last),
+    ])  # fmt: skip
 
-    def __init__(self, name: str, cluster: Cluster) -> None:
-        """`name` is the cluster's name."""
-        self._name = name
-        self._cluster = cluster
 
-    def register(self, server: LocalServer) -> None:
-        """Register the applets with `server`."""
-        for name, render, *args in (
-            ("api-cluster", self.render_cluster),
-            ("api-membership", self.render_membership),
-            ("api-node", self.render_node, "NODE"),
-            ("api-nodes", self.render_nodes),
-            ("api-transition", self.render_transition, "AFTER"),
-            ("api-detailedtransition", self.render_detailed_transition, "WHICH", "NUMBER"),
-        ):
-            server.serve(name, _make_applet(render, args))
-        server.serve("api-setstate", self.set_state)
-        server.serve("api-events", self.events)
+@_query("api-membership")
+def _render_membership(call: Invocation) -> str:
+    view = call.view
+    return render_record([
+        ("transition", view.last), ("view", view.number),
+        *((key, node) for key in ("member", "up") for node in view.members),
+    ])  # fmt: skip
 
-    @property
-    def _view(self) -> View:
-        return self._cluster.state.view
 
-    def render_cluster(self) -> str:
-        """Return the facts about the cluster as a whole."""
-        view = self._view
-        return render_record([
-            ("name", self._name), ("node", self._cluster.node), ("max_nodes", MAX_NODE),
-            ("view", view.number), ("init_node", view.init_node or 0), ("transition", view.last),
-        ])  # fmt: skip
+@_query("api-node", "NODE")
+def _render_node(call: Invocation, node: str) -> str:
+    return render_record(_of_node(call.view, parse_node(node)))
 
-    def render_membership(self) -> str:
-        """Return which nodes are members and which are up."""
-        view = self._view
-        return render_record([
-            ("transition", view.last), ("view", view.number),
-            *((key, node) for key in ("member", "up") for node in view.members),
-        ])  # fmt: skip
 
-    def render_node(self, node: str) -> str:
-        """Describe one node."""
-        return render_record(_of_node(self._view, parse_node(node)))
+@_query("api-nodes")
+def _render_nodes(call: Invocation) -> str:
+    """Describe each node that is or was up."""
+    view = call.view
+    return "".join(render_record(_of_node(view, node)) for node in sorted(view.nodes))
 
-    def render_nodes(self) -> str:
-        """Describe each node that is or was up."""
-        view = self._view
-        return "".join(render_record(_of_node(view, node)) for node in sorted(view.nodes))
 
-    def render_transition(self, after: str) -> str:
-        """Return the next simple transition after number `after`, if there is any."""
-        found = self._since(_parse_number(after), simple=True)
-        return render_record(_of_transition(found[0])) if found else ""
+@_query("api-transition", "AFTER")
+def _render_transition(call: Invocation, after: str) -> str:
+    """Return the next simple transition after number `after`, if there is any."""
+    found = _since(call.view, _parse_number(after), simple=True)
+    return render_record(_of_transition(found[0])) if found else ""
 
-    def _since(self, after: int, *, simple: bool) -> list[Transition]:
-        """Return the transitions after number `after`; with `simple` only simple transitions."""
-        return [
-            each for each in self._view.transitions
-            if each.number > after and (each.is_simple or not simple)
-        ]  # fmt: skip
 
-    def render_detailed_transition(self, which: str, given: str) -> str:
-        """Return the transition that `which` selects relative to number `given`, if any."""
-        number = _parse_number(given)
-        if which not in WHICH:
-            raise UsageError(f"{which!r} is none of {', '.join(WHICH)}")
-        end, is_right = WHICH[which]
-        found = [each for each in self._view.transitions if is_right(each.number, number)]
-        return render_record(_of_transition(found[end])) if found else ""
+def _since(view: View, after: int, *, simple: bool) -> list[Transition]:
+    """Return the transitions after number `after`; with `simple` only simple transitions."""
+    return [
+        each for each in view.transitions
+        if each.number > after and (each.is_simple or not simple)
+    ]  # fmt: skip
 
-    async def set_state(self, request: Request, output: Output) -> int:  # noqa: ARG002
-        """Change a node's state."""
-        node, state = _take_args(request, "NODE", "STATE")
-        await change_state(self._cluster, request.uid, node, state, "clusternode_setinfo")
-        return 0
 
-    async def events(self, request: Request, output: Output) -> int:
-        """Write the simple transitions after SINCE, or `all` transitions, until the caller goes."""
-        since, kind = _take_args(request, "SINCE", "KIND")
-        if kind not in {"simple", "all"}:
-            raise UsageError(f"{kind!r} is none of simple, all")
-        seen = _parse_number(since)
+@_query("api-detailedtransition", "WHICH", "NUMBER")
+def _render_detailed_transition(call: Invocation, which: str, given: str) -> str:
+    """Return the transition that `which` selects relative to number `given`, if any."""
+    number = _parse_number(given)
+    if which not in WHICH:
+        raise UsageError(f"{which!r} is none of {', '.join(WHICH)}")
+    end, is_right = WHICH[which]
+    found = [each for each in call.view.transitions if is_right(each.number, number)]
+    return render_record(_of_transition(found[end])) if found else ""
 
-        def has_more() -> bool:
-            return self._view.last > seen
 
-        while True:
-            await self._cluster.changes.wait_for(has_more)
-            news = self._since(seen, simple=kind == "simple")
-            seen = self._view.last
-            for transition in news:
-                # One write, so one frame: cluster_events_read reads a frame and keeps nothing.
-                await output.write(render_record(_of_transition(transition)))
+@applet("api-setstate")
+async def _set_state(call: Invocation) -> int:
+    node, state = _take_args(call.request, "NODE", "STATE")
+    await change_state(call.cluster, call.request.uid, node, state, "clusternode_setinfo")
+    return 0
+
+
+@applet("api-events")
+async def _write_events(call: Invocation) -> int:
+    """Write the simple transitions after SINCE, or `all` transitions, until the caller goes."""
+    since, kind = _take_args(call.request, "SINCE", "KIND")
+    if kind not in {"simple", "all"}:
+        raise UsageError(f"{kind!r} is none of simple, all")
+    seen = _parse_number(since)
+
+    def has_more() -> bool:
+        return call.view.last > seen
+
+    while True:
+        await call.cluster.changes.wait_for(has_more)
+        news = _since(call.view, seen, simple=kind == "simple")
+        seen = call.view.last
+        for transition in news:
+            # One write, so one frame: cluster_events_read reads a frame and keeps nothing.
+            await call.output.write(render_record(_of_transition(transition)))

@@ -12,11 +12,10 @@ from ssi.common import frames
 from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import parse_nodes
 from ssi.common.streams import Credit
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Stream
-from ssi.node.daemon.applets.arguments import Parser, parsed
+from ssi.node.daemon.applets.command import Invocation, Parser, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
-from ssi.node.userland.local import LocalServer, Output, Request
+from ssi.node.userland.local import Output, Request
 from ssi.node.userland.runner import (
     STDIN_WINDOW,
     FromCommand,
@@ -106,64 +105,47 @@ def make_command(words: Sequence[str]) -> list[str]:
     return list(words)
 
 
-class Onall:
-    """The command."""
+def _add_arguments(parser: Parser) -> None:
+    parser.add_argument("-n", dest="nodes", metavar="NODES", help="only these nodes, as 1-3,7")
+    shown = parser.add_mutually_exclusive_group()
+    shown.add_argument("--live", action="store_true", help="show each line as it comes")
+    shown.add_argument("--json", action="store_true", help="print JSON")
+    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
 
-    def __init__(self, ics: Ics, cluster: Cluster) -> None:
-        self._ics = ics
-        self._cluster = cluster
 
-    def register(self, server: LocalServer) -> None:
-        """Register the applet with `server`."""
-        server.serve("onall", parsed(_parser, self.run))
-
-    async def run(self, options: argparse.Namespace, request: Request, output: Output) -> int:
-        """Run the command everywhere; return the largest status."""
-        argv = make_command(options.command)
-        if not request.cwd:
-            raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
-        members = self._cluster.state.view.members
-        nodes = sorted(parse_nodes(options.nodes) if options.nodes else members)
-        reader = _choose(options, output)
-        runs = [_Run(node, reader) for node in nodes]
-        environment = [f"{name}={value}" for name, value in request.environment.items()]
-        first, rest = split_request(
-            frames.encode_call(argv, environment, request.cwd, request.umask)
-        )
-        command = RunCommand(request.uid, request.gid, request.groups, first)
-        async with asyncio.TaskGroup() as group:
-            relaying = [group.create_task(relay(request, runs))
-                        for relay in (_relay_signals, _relay_input)]  # fmt: skip
-            following = [group.create_task(run.follow(self._ics, command, rest)) for run in runs]
-            await asyncio.wait(following)
-            for task in relaying:
-                task.cancel()
-        await reader.end({run.node: run.outcome for run in runs})
-        return max((run.outcome.status for run in runs), default=0)
+@command(
+    "onall",
+    "Run CMD on all nodes that are up, as you are: user, groups, directory, umask, "
+    "environment. "
+    "Identical output is shown once, when all nodes have finished; errors at once. The exit "
+    "status is the largest; 255 for a node where CMD did not run or that was lost. Standard "
+    "input goes to every node: to prevent that, give </dev/null. CMD's words are given to the "
+    "program as they are; a single word that only a shell understands is run by /bin/sh.",
+    _add_arguments,
+)
+async def _onall(call: Invocation) -> int:
+    options, request = call.options, call.request
+    argv = make_command(options.command)
+    if not request.cwd:
+        raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
+    nodes = sorted(parse_nodes(options.nodes) if options.nodes else call.view.members)
+    reader = _choose(options, call.output)
+    runs = [_Run(node, reader) for node in nodes]
+    environment = [f"{name}={value}" for name, value in request.environment.items()]
+    first, rest = split_request(frames.encode_call(argv, environment, request.cwd, request.umask))
+    start = RunCommand(request.uid, request.gid, request.groups, first)
+    async with asyncio.TaskGroup() as group:
+        relaying = [group.create_task(relay(request, runs))
+                    for relay in (_relay_signals, _relay_input)]  # fmt: skip
+        following = [group.create_task(run.follow(call.ics, start, rest)) for run in runs]
+        await asyncio.wait(following)
+        for task in relaying:
+            task.cancel()
+    await reader.end({run.node: run.outcome for run in runs})
+    return max((run.outcome.status for run in runs), default=0)
 
 
 def _choose(options: argparse.Namespace, output: Output) -> Reader:
     if options.json:
         return Json(output)
     return Live(output) if options.live else Folded(output)
-
-
-def _parser() -> Parser:
-    parser = Parser(
-        "onall",
-        "Run CMD on all nodes that are up, as you are: user, groups, directory, umask, "
-        "environment. "
-        "Identical output is shown once, when all nodes have finished; errors at once. The exit "
-        "status is the largest; 255 for a node where CMD did not run or that was lost. Standard "
-        "input goes to every node: to prevent that, give </dev/null. CMD's words are given to the "
-        "program as they are; a single word that only a shell understands is run by /bin/sh.",
-    )
-    parser.add_argument("-n", dest="nodes", metavar="NODES", help="only these nodes, as 1-3,7")
-    shown = parser.add_mutually_exclusive_group()
-    shown.add_argument("--live", action="store_true", help="show each line as it comes")
-    shown.add_argument("--json", action="store_true", help="print JSON")
-    parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
-    return parser
-
-
-PARSERS = [_parser]

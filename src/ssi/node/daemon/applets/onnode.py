@@ -6,7 +6,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import errno
-import functools
 import logging
 import os
 import secrets
@@ -20,7 +19,7 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import NICE, START, read_stat, read_status
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.daemon.applets.arguments import Parser, parse
+from ssi.node.daemon.applets.command import Invocation, Parser, applet, command
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.descriptors import Calm, Descriptor, describe, list_inherited
 from ssi.node.process.lifecycle.ghost import Ghost, Phase, on_end, on_forget
@@ -28,10 +27,12 @@ from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hello, parse_report
 from ssi.node.process.pins import pin_process
 from ssi.node.services.leveller.service import Leveller
-from ssi.node.userland.local import LocalServer, Output, Request
+from ssi.node.userland.local import Output, Request
 from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, split_request
 
 logger = logging.getLogger(__name__)
+
+_calm = Calm()
 
 
 class NotStarted(SsiError):
@@ -65,19 +66,9 @@ class Onnode:
         self._stand_ins = space.locator.stand_ins
         self._launcher = space.launcher
         self._porter = space.porter
-        self._calm = Calm()
 
-    def register(self, server: LocalServer) -> None:
-        """Register the applets with `server`."""
-        server.serve("onnode", self.run)
-        server.serve("fast", self.run)
-        server.serve("place", self.place)
-
-    async def run(self, request: Request, output: Output) -> int:
+    async def run(self, request: Request, output: Output, options: argparse.Namespace) -> int:
         """Make the caller the ghost of its command."""
-        options = await parse(_parser(request.name), request, output)
-        if options is None:
-            return 0
         command = options.command[1:] if options.command[:1] == ["--"] else options.command
         if not command:
             raise UsageError("no command is given", hint=f"{request.name} --help")
@@ -111,7 +102,7 @@ class Onnode:
             await self._ghosts.attend(known, request, output)
         if hello.keeps:
             return 0  # the ghost's command must not run again
-        node = known.node if known else await self._choose(options)
+        node = known.node if known else self._choose(options)
         if node == self._cluster.node:
             return _begin_here(request, output, command, pin=options.pin)
         # A porter refuses calls on the descriptors of a ghost that ssid could not announce yet.
@@ -148,17 +139,17 @@ class Onnode:
 
     async def _describe_opened(self, pid: int) -> list[Descriptor]:
         opened = list_inherited(pid)
-        if self._calm.has_all(opened):
+        if _calm.has_all(opened):
             return describe(pid, opened)
 
         def look() -> list[Descriptor]:
             if self._launcher.pid:  # this daemon may have just begun
-                self._calm.learn(self._launcher.pid)
+                _calm.learn(self._launcher.pid)
             return describe(pid, opened)
 
         return await asyncio.to_thread(look)
 
-    async def _choose(self, options: argparse.Namespace) -> int:
+    def _choose(self, options: argparse.Namespace) -> int:
         """Return the node that is named, or for `fast` the node with the least to do."""
         node: int = options.node if "node" in options else self._leveller.loads.find_least()
         return node
@@ -217,7 +208,6 @@ def _begin_here(request: Request, output: Output, command: list[str], *, pin: bo
     return 0
 
 
-NAMED = "node NODE"
 LEAST = "the node with the least to do, which may be this node,"
 AS_HERE = (
     "as if it ran here: with this terminal and these descriptors, directory, environment, limits "
@@ -236,16 +226,20 @@ def _parse_number(text: str) -> int:
         raise argparse.ArgumentTypeError(f"{text!r} is not a node number") from None
 
 
-@functools.cache
-def _parser(name: str) -> Parser:
-    where = LEAST if name == "fast" else NAMED
-    parser = Parser(name, f"Run CMD on {where} {AS_HERE}")
-    parser.usage = f"{name} [-h] [-p] {'' if name == 'fast' else 'NODE '}CMD [ARG...]"
+def _add_arguments(parser: Parser) -> None:
+    has_node = parser.prog == "onnode"
+    parser.usage = f"{parser.prog} [-h] [-p] {'NODE ' if has_node else ''}CMD [ARG...]"
     parser.add_argument("-p", dest="pin", action="store_true", help="pin CMD to that node")
-    if name != "fast":
+    if has_node:
         parser.add_argument("node", metavar="NODE", type=_parse_number, help="1 or node1")
     parser.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER, help="the command")
-    return parser
 
 
-PARSERS = [*(functools.partial(_parser, name) for name in ("onnode", "fast"))]
+@command("onnode", f"Run CMD on node NODE {AS_HERE}", _add_arguments)
+@command("fast", f"Run CMD on {LEAST} {AS_HERE}", _add_arguments)
+@applet("place")
+async def _onnode(call: Invocation) -> int:
+    onnode = Onnode(call.cluster, call.ics, call.space, call.leveller)
+    if call.request.name == "place":
+        return await onnode.place(call.request, call.output)
+    return await onnode.run(call.request, call.output, call.options)

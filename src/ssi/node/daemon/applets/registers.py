@@ -7,11 +7,9 @@ Every living node knows a change when clreg returns. The change lasts while one 
 from __future__ import annotations
 
 import re
-from argparse import Namespace
 from collections.abc import Mapping
 
 from ssi.common.errors import Denied, ProtocolError, SsiError, UsageError
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.registers import (
     MAX_REGISTERS,
@@ -23,70 +21,63 @@ from ssi.node.cluster.state.registers import (
     check_name,
     parse_number,
 )
-from ssi.node.daemon.applets.arguments import Parser, emit, parsed
-from ssi.node.userland.local import LocalServer, Output, Request
-
-TIMEOUT_S = 10.0
+from ssi.node.daemon.applets.command import COMMIT_S, Invocation, Parser, command
 
 
-class RegisterApplet:
-    """The command."""
+def _add_arguments(parser: Parser) -> None:
+    parser.add_argument("--json", action="store_true", help="with list: print JSON")
+    parser.add_argument("args", metavar="VERB", nargs="*", help="the action (default: list)")
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
 
-    def register(self, server: LocalServer) -> None:
-        """Register the applet with `server`."""
-        server.serve("clreg", parsed(_parser, self.run))
+@command(
+    "clreg",
+    "Values that all nodes know alike: list, get NAME, set NAME VALUE, add NAME AMOUNT (prints "
+    "the new value), delete NAME. Root may change the values.",
+    _add_arguments,
+)
+async def _clreg(call: Invocation) -> int:
+    args: list[str] = call.options.args
+    values = call.cluster.state.registers.values
+    match args:
+        case [] | ["list"]:
+            text = "".join(f"{name}={values[name]}\n" for name in sorted(values))
+            await call.emit(dict(values), text)
+        case ["get", name]:
+            if _check(name) not in values:
+                raise SsiError(f"there is no register {name!r}")
+            await call.output.write(values[name] + "\n")
+        case ["set" | "add" | "delete", *_] if call.request.uid != 0:
+            raise Denied("only root may change registers")
+        case ["set", name, value]:
+            await _set(call, _check(name), value)
+        case ["add", name, amount]:
+            await call.output.write(await _add(call, _check(name), _parse_amount(amount)) + "\n")
+        case ["delete", name]:
+            await _commit(call, DeleteRegister(_check(name)))
+        case _:
+            raise UsageError(f"{' '.join(args)!r:.80} is not understood", hint="clreg --help")
+    return 0
 
-    async def run(self, options: Namespace, request: Request, output: Output) -> int:
-        """List, show or change registers."""
-        args: list[str] = options.args
-        match args:
-            case [] | ["list"]:
-                values = dict(self._values())
-                text = "".join(f"{name}={values[name]}\n" for name in sorted(values))
-                await emit(output, options, values, text)
-            case ["get", name]:
-                await output.write(self._get(_check(name)) + "\n")
-            case ["set" | "add" | "delete", *_] if request.uid != 0:
-                raise Denied("only root may change registers")
-            case ["set", name, value]:
-                await self._set(_check(name), value)
-            case ["add", name, amount]:
-                await output.write(await self._add(_check(name), _parse_amount(amount)) + "\n")
-            case ["delete", name]:
-                await self._commit(DeleteRegister(_check(name)))
-            case _:
-                raise UsageError(f"{' '.join(args)!r:.80} is not understood", hint="clreg --help")
-        return 0
 
-    def _get(self, name: str) -> str:
-        values = self._values()
-        if name not in values:
-            raise SsiError(f"there is no register {name!r}")
-        return values[name]
+async def _set(call: Invocation, name: str, value: str) -> None:
+    if len(value) > MAX_VALUE:
+        raise UsageError(f"a value of {len(value)} characters; {MAX_VALUE} are the most")
+    if (await _commit(call, SetRegister(name, value))).get(name) != value:
+        raise SsiError(f"there are {MAX_REGISTERS} registers already", hint="clreg delete")
 
-    def _values(self) -> Mapping[str, str]:
-        return self._cluster.state.registers.values
 
-    async def _set(self, name: str, value: str) -> None:
-        if len(value) > MAX_VALUE:
-            raise UsageError(f"a value of {len(value)} characters; {MAX_VALUE} are the most")
-        if (await self._commit(SetRegister(name, value))).get(name) != value:
-            raise SsiError(f"there are {MAX_REGISTERS} registers already", hint="clreg delete")
+async def _add(call: Invocation, name: str, amount: int) -> str:
+    if parse_number(call.cluster.state.registers.values.get(name, "0")) is None:
+        raise UsageError(f"register {name!r} is no number")
+    values = await _commit(call, AddToRegister(name, amount))
+    if name not in values:
+        raise SsiError(f"there are {MAX_REGISTERS} registers already", hint="clreg delete")
+    return values[name]
 
-    async def _add(self, name: str, amount: int) -> str:
-        if parse_number(self._values().get(name, "0")) is None:
-            raise UsageError(f"register {name!r} is no number")
-        values = await self._commit(AddToRegister(name, amount))
-        if name not in values:
-            raise SsiError(f"there are {MAX_REGISTERS} registers already", hint="clreg delete")
-        return values[name]
 
-    async def _commit(self, operation: Operation[Registers]) -> Mapping[str, str]:
-        state = await self._cluster.commit(operation, timeout_s=TIMEOUT_S)
-        return state.registers.values
+async def _commit(call: Invocation, operation: Operation[Registers]) -> Mapping[str, str]:
+    state = await call.cluster.commit(operation, timeout_s=COMMIT_S)
+    return state.registers.values
 
 
 def _check(name: str) -> str:
@@ -100,17 +91,3 @@ def _parse_amount(text: str) -> int:
     if not re.fullmatch(r"[+-]?[0-9]{1,18}", text):
         raise UsageError(f"{text!r} is no whole number")
     return int(text)
-
-
-def _parser() -> Parser:
-    parser = Parser(
-        "clreg",
-        "Values that all nodes know alike: list, get NAME, set NAME VALUE, add NAME AMOUNT (prints "
-        "the new value), delete NAME. Root may change the values.",
-    )
-    parser.add_argument("--json", action="store_true", help="with list: print JSON")
-    parser.add_argument("args", metavar="VERB", nargs="*", help="the action (default: list)")
-    return parser
-
-
-PARSERS = [_parser]

@@ -12,67 +12,78 @@ import dataclasses
 import errno
 import os
 import struct
-from argparse import Namespace
 
 from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.node.base.caller import Caller
-from ssi.node.daemon.applets.arguments import Parser, parse_pid, parsed
+from ssi.node.daemon.applets.command import Invocation, Parser, command, parse_pid
+from ssi.node.daemon.applets.migrate import write_obstacles
 from ssi.node.migration.checkpoint import saved as files
-from ssi.node.migration.checkpoint.restarts import Restarts
 from ssi.node.migration.checkpoint.saved import Source
-from ssi.node.migration.checkpoint.saves import Saves, Taken
-from ssi.node.userland.local import LocalServer, Output, Request
+from ssi.node.migration.checkpoint.saves import Taken
+from ssi.node.userland.local import Output, Request
 
 PIECE = 2**20
 _RESULT = struct.Struct("<I")
 
 
-class SavedApplets:
-    """Both commands."""
+def _add_checkpoint_arguments(parser: Parser) -> None:
+    parser.usage = "checkpoint [-k] PID FILE\n       checkpoint --check PID"
+    parser.add_argument("-k", "--kill", action="store_true", help="kill the process once saved")
+    parser.add_argument("--check", action="store_true", help="only list the obstacles to saving")
+    parser.add_argument("pid", metavar="PID", help="a process of any node")
+    parser.add_argument("file", metavar="FILE", nargs="?", help="on the node of this command")
 
-    def __init__(self, saves: Saves, restarts: Restarts) -> None:
-        self._saves = saves
-        self._restarts = restarts
 
-    def register(self, server: LocalServer) -> None:
-        """Register the applets with `server`."""
-        server.serve("checkpoint", parsed(_checkpoint, self.checkpoint))
-        server.serve("restart", parsed(_restart, self.restart))
+@command(
+    "checkpoint",
+    "Save a process into FILE, with its memory, threads and descriptors, for `restart` to "
+    "resume. The original process keeps running. FILE gets its name only when complete.",
+    _add_checkpoint_arguments,
+)
+async def _checkpoint(call: Invocation) -> int:
+    options, request, output = call.options, call.request, call.output
+    pid, caller = parse_pid(options.pid), _caller(request)
+    if options.check:
+        found = await call.space.saves.ask(pid, caller)
+        return await write_obstacles(output, pid, found, "be saved")
+    if not options.file:
+        raise UsageError("into which file?", hint="checkpoint --help")
+    await _order(request, output, f"open {options.file}")
+    async with call.space.saves.take(pid, caller, hold=options.kill) as taken:
+        await _write(taken, output)
+        await _order(request, output, "keep")
+        await taken.end(kill=options.kill)
+    return 0
 
-    async def checkpoint(self, options: Namespace, request: Request, output: Output) -> int:
-        """Save a process into the caller's file."""
-        pid, caller = parse_pid(options.pid), _caller(request)
-        if options.check:
-            found = await self._saves.ask(pid, caller)
-            lines = [f"{pid}: {line}\n" for line in found] or [f"{pid} can be saved\n"]
-            await output.write("".join(lines))
-            return int(bool(found))
-        if not options.file:
-            raise UsageError("into which file?", hint="checkpoint --help")
-        await _order(request, output, f"open {options.file}")
-        async with self._saves.take(pid, caller, hold=options.kill) as taken:
-            await _write(taken, output)
-            await _order(request, output, "keep")
-            await taken.end(kill=options.kill)
-        return 0
 
-    async def restart(self, options: Namespace, request: Request, output: Output) -> int:
-        """Restore a saved process below the caller."""
+def _add_restart_arguments(parser: Parser) -> None:
+    parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
 
-        async def start(pid: int, move: str) -> int:
-            output.order(f"start {pid} {move}".encode())
-            return await _receive_result(request)
 
-        output.order(os.fsencode(f"open {options.file}"))
-        source = Source(request.inbox.receive_input)
-        try:
-            await self._restarts.restart(source, _caller(request), start)
-        except SsiError as error:
-            await output.error(f"restart: {options.file}: {error}\n")
-            if error.hint:
-                await output.error(f"restart: hint: {error.hint}\n")
-            return error.exit_status
-        return 0
+@command(
+    "restart",
+    "Resume a process that was saved by `checkpoint`, on this node, with its PID, as a "
+    "child of this command. This terminal replaces the saved terminal. `restart` ends "
+    "as the process does.",
+    _add_restart_arguments,
+)
+async def _restart(call: Invocation) -> int:
+    options, request, output = call.options, call.request, call.output
+
+    async def start(pid: int, move: str) -> int:
+        output.order(f"start {pid} {move}".encode())
+        return await _receive_result(request)
+
+    output.order(os.fsencode(f"open {options.file}"))
+    source = Source(request.inbox.receive_input)
+    try:
+        await call.space.restarts.restart(source, _caller(request), start)
+    except SsiError as error:
+        await output.error(f"restart: {options.file}: {error}\n")
+        if error.hint:
+            await output.error(f"restart: hint: {error.hint}\n")
+        return error.exit_status
+    return 0
 
 
 async def _write(taken: Taken, output: Output) -> None:
@@ -104,31 +115,3 @@ async def _receive_result(request: Request) -> int:
 def _caller(request: Request) -> Caller:
     """Return the caller, with its credentials at the time of the request."""
     return Caller(request.pid, (request.uid,) * 3, (request.gid,) * 3, request.groups)
-
-
-def _checkpoint() -> Parser:
-    parser = Parser(
-        "checkpoint",
-        "Save a process into FILE, with its memory, threads and descriptors, for `restart` to "
-        "resume. The original process keeps running. FILE gets its name only when complete.",
-    )
-    parser.usage = "checkpoint [-k] PID FILE\n       checkpoint --check PID"
-    parser.add_argument("-k", "--kill", action="store_true", help="kill the process once saved")
-    parser.add_argument("--check", action="store_true", help="only list the obstacles to saving")
-    parser.add_argument("pid", metavar="PID", help="a process of any node")
-    parser.add_argument("file", metavar="FILE", nargs="?", help="on the node of this command")
-    return parser
-
-
-def _restart() -> Parser:
-    parser = Parser(
-        "restart",
-        "Resume a process that was saved by `checkpoint`, on this node, with its PID, as a "
-        "child of this command. This terminal replaces the saved terminal. `restart` ends "
-        "as the process does.",
-    )
-    parser.add_argument("file", metavar="FILE", help="a file that `checkpoint` has written")
-    return parser
-
-
-PARSERS = [_checkpoint, _restart]

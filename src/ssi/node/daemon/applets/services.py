@@ -5,23 +5,20 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from argparse import Namespace
 
 from ssi.common.errors import UsageError
 from ssi.common.nodes import fold_nodes
 from ssi.node.base.marks import Mark, number_name
 from ssi.node.base.processes import read_status
 from ssi.node.base.waiting import by_own_thread
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import find_line
-from ssi.node.daemon.applets.arguments import Parser, check_root, parsed
-from ssi.node.process.lineages import Choice, Lineages, list_chosen
+from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
+from ssi.node.process.lineages import Choice, list_chosen
 from ssi.node.services.init.installed import propose_services
 from ssi.node.services.init.mains import mark_mains
 from ssi.node.services.init.rc import END_S, choose_own
 from ssi.node.services.init.scripts import read_unit
 from ssi.node.services.init.units import name_account, name_daemon, parse_unit
-from ssi.node.userland.local import LocalServer, Output, Request
 from ssi.node.userland.root import SYSROOT
 
 PEOPLE = range(1000, 60000)
@@ -37,63 +34,7 @@ def _list_running(choice: Choice) -> list[int]:
     return found
 
 
-class ServiceApplet:
-    """The command."""
-
-    def __init__(self, cluster: Cluster, lineages: Lineages) -> None:
-        self._cluster = cluster
-        self._lineages = lineages
-
-    def register(self, server: LocalServer) -> None:
-        """Register the applet with `server`."""
-        server.serve("servicenodes", parsed(_parser, self.run))
-
-    async def run(self, options: Namespace, request: Request, output: Output) -> int:
-        """Print the nodes that a service is for, after a scan for the installed services."""
-        if options.processes or options.started or options.end or options.account:
-            if not options.name or "/" in options.name:
-                raise UsageError("this option needs the name of a service")
-            return await self._attend(options, request, output)
-        if request.uid == 0:
-            await propose_services(self._cluster)
-        state = self._cluster.state
-        if options.name:
-            line = find_line(state.init.entries, options.name)
-            nodes = [n for n in state.view.members if line and line.is_for(n, state.view.init_node)]
-            # The cluster does not manage a service that no line of inittab.ssi names.
-            await output.write(f"{fold_nodes(nodes if line else [self._cluster.node])}\n")
-        return 0
-
-    async def _attend(self, options: Namespace, request: Request, output: Output) -> int:
-        unit = parse_unit(await by_own_thread(lambda: read_unit(SYSROOT, options.name)))
-        if options.account:
-            await output.write(f"{name_account(options.name, unit)}\n")
-            return 0
-        # The forks of a daemon such as sshd are its users' sessions, and outlive a restart.
-        daemon, node = name_daemon(unit), self._cluster.node
-        choice = dataclasses.replace(
-            choose_own(self._cluster, options.name), only_main=bool(daemon)
-        )
-        if options.processes:
-            mark = Mark(choice.lineage, node, service=True, name=number_name(daemon))
-            pids = await by_own_thread(lambda: _list_running(choice))
-            await output.write(f"{mark.limit} {' '.join(map(str, pids))}\n")
-            return 0
-        check_root(request.uid, "start or end a service")
-        if options.end:
-            choices = self._lineages.everywhere(choice)
-            await self._lineages.end(choices, f"service {options.name}", timeout_s=END_S)
-        elif daemon:
-            await by_own_thread(lambda: mark_mains(choice.lineage, node))
-        return 0
-
-
-def _parser() -> Parser:
-    parser = Parser(
-        "servicenodes",
-        "Print on which nodes a service of the distribution runs by /etc/inittab.ssi. Root's call "
-        "also has the cluster's init look which services are installed.",
-    )
+def _add_arguments(parser: Parser) -> None:
     parser.add_argument("name", metavar="NAME", nargs="?", help="a script's name in /etc/init.d")
     instead = parser.add_mutually_exclusive_group()
     instead.add_argument(
@@ -108,4 +49,49 @@ def _parser() -> Parser:
     instead.add_argument(
         "--account", action="store_true", help="print the account that DynamicUser= gives it"
     )
-    return parser
+
+
+@command(
+    "servicenodes",
+    "Print on which nodes a service of the distribution runs by /etc/inittab.ssi. Root's call "
+    "also has the cluster's init look which services are installed.",
+    _add_arguments,
+)
+async def _servicenodes(call: Invocation) -> int:
+    options = call.options
+    if options.processes or options.started or options.end or options.account:
+        if not options.name or "/" in options.name:
+            raise UsageError("this option needs the name of a service")
+        return await _attend(call)
+    if call.request.uid == 0:
+        await propose_services(call.cluster)
+    state = call.cluster.state
+    if options.name:
+        line = find_line(state.init.entries, options.name)
+        nodes = [n for n in state.view.members if line and line.is_for(n, state.view.init_node)]
+        # The cluster does not manage a service that no line of inittab.ssi names.
+        await call.output.write(f"{fold_nodes(nodes if line else [call.cluster.node])}\n")
+    return 0
+
+
+async def _attend(call: Invocation) -> int:
+    options = call.options
+    unit = parse_unit(await by_own_thread(lambda: read_unit(SYSROOT, options.name)))
+    if options.account:
+        await call.output.write(f"{name_account(options.name, unit)}\n")
+        return 0
+    # The forks of a daemon such as sshd are its users' sessions, and outlive a restart.
+    daemon, node = name_daemon(unit), call.cluster.node
+    choice = dataclasses.replace(choose_own(call.cluster, options.name), only_main=bool(daemon))
+    if options.processes:
+        mark = Mark(choice.lineage, node, service=True, name=number_name(daemon))
+        pids = await by_own_thread(lambda: _list_running(choice))
+        await call.output.write(f"{mark.limit} {' '.join(map(str, pids))}\n")
+        return 0
+    check_root(call.request.uid, "start or end a service")
+    if options.end:
+        choices = call.lineages.everywhere(choice)
+        await call.lineages.end(choices, f"service {options.name}", timeout_s=END_S)
+    elif daemon:
+        await by_own_thread(lambda: mark_mains(choice.lineage, node))
+    return 0

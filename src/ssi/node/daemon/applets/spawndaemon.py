@@ -9,129 +9,153 @@ import re
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError, UsageError
-from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, find_slots
-from ssi.node.daemon.applets.arguments import Parser, check_root, parsed
+from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
 from ssi.node.daemon.applets.query import render_table
-from ssi.node.process.foreign import Foreign
 from ssi.node.services.keepalive.config import KEYS
 from ssi.node.services.keepalive.listing import HEADS, describe, dump_listing, list_rows
 from ssi.node.services.keepalive.registration import Registration, read_programs
 from ssi.node.services.keepalive.registry import NotRegistered, Registry
-from ssi.node.userland.local import LocalServer, Output, Request
 
 ACTIONS = ("r", "R", "x", "d", "p", "g", "s", "q", "Q", "X", "z", "L")
 
 
-class KeepaliveApplets:
-    """Both commands."""
+def _add_keepalive_arguments(parser: Parser) -> None:
+    parser.add_argument(
+        "action", metavar="ACTION", nargs="?", choices=("status", "start", "stop"),
+        default="status", help="status (the default), start or stop: running programs go on",
+    )  # fmt: skip
+    parser.add_argument("-k", dest="kill", action="store_true", help="with stop: end all programs")
 
-    def __init__(self, cluster: Cluster, foreign: Foreign) -> None:
-        self._cluster = cluster
-        self._foreign = foreign
-        self._registry = Registry(cluster)
 
-    def register(self, server: LocalServer) -> None:
-        """Register the applets with `server`."""
-        server.serve("spawndaemon", parsed(_parser, self.spawndaemon))
-        server.serve("keepalive", parsed(_keepalive_parser, self.keepalive))
-
-    async def keepalive(self, options: argparse.Namespace, request: Request, output: Output) -> int:
-        """Show keepalive's status, or start or stop keepalive."""
-        if options.action == "status":
-            await self._list(output, "keepalive", as_json=options.json)
-            return 0
-        check_root(request.uid, "change which programs are kept running")
-        mode = Mode.ON if options.action == "start" else Mode.OFF
-        await self._registry.set_mode(mode, kill=options.kill)
+@command(
+    "keepalive",
+    "Tell whether registered programs are kept running (see spawndaemon), or begin or stop to "
+    "keep them running, in the whole cluster. Keepalive is a part of each node's daemon.",
+    _add_keepalive_arguments,
+    json=True,
+)
+async def _keepalive(call: Invocation) -> int:
+    options = call.options
+    if options.action == "status":
+        await _list(call, "keepalive", as_json=options.json)
         return 0
+    check_root(call.request.uid, "change which programs are kept running")
+    mode = Mode.ON if options.action == "start" else Mode.OFF
+    await Registry(call.cluster).set_mode(mode, kill=options.kill)
+    return 0
 
-    async def spawndaemon(
-        self, options: argparse.Namespace, request: Request, output: Output
-    ) -> int:
-        """Register a program, or carry out another requested action."""
-        actions = [name for name in ACTIONS if getattr(options, name) not in (None, False)]
-        if len(actions) != 1:
-            raise UsageError(
-                f"one of -{' -'.join(ACTIONS)} is needed, and no more", hint="spawndaemon --help"
-            )
-        if actions == ["L"]:
-            form, *what = options.v or ["human"]
-            if form not in {"human", "machine"} or what not in ([], ["processes"], ["keepalive"]):
-                raise UsageError("-v takes human or machine, then processes or keepalive")
-            await self._list(output, *what, as_json=form == "machine")
-            return 0
-        check_root(request.uid, "change which programs are kept running")
-        if actions[0] in {"r", "R"}:
-            await self._register(request, options, output)
-        else:
-            await self._change(actions[0], options)
+
+def _add_spawndaemon_arguments(parser: Parser) -> None:
+    parser.usage = """\
+spawndaemon [-i NODES] [-n TIMES] [-F NODE [-B NODE]...] [-Z POLICY] [-U] [-o] [-a]
+                   [-c down=STATUS] [-c reject=STATUS] -r FILE
+       spawndaemon [options as above] -R FILE PID
+       spawndaemon [-k] -x {-D PATH | -P PID | -S SLOT}
+       spawndaemon [-k] {[-a] -d PATH [ARG]... | -p PID | -g GROUP | -s SLOT}
+       spawndaemon {-q | [-k] -Q | -X | -z SLOTS}
+       spawndaemon -L [-v {human | machine} [processes | keepalive]]"""
+    parser.epilog = (
+        f"FILE has lines KEY = VALUE, with these keys: {', '.join(KEYS)}. Only path is needed. A "
+        "group's FILE has a name, and member = FILE, or member = FILE critical, for each program."
+    )
+    _add_actions(parser.add_argument_group("actions"))
+    _add_places(parser.add_argument_group("how a program is registered"))
+
+
+@command(
+    "spawndaemon",
+    "Register programs with keepalive, which keeps them running, on another node when their "
+    "node is gone. Changes are for root.",
+    _add_spawndaemon_arguments,
+)
+async def _spawndaemon(call: Invocation) -> int:
+    options = call.options
+    actions = [name for name in ACTIONS if getattr(options, name) not in (None, False)]
+    if len(actions) != 1:
+        raise UsageError(
+            f"one of -{' -'.join(ACTIONS)} is needed, and no more", hint="spawndaemon --help"
+        )
+    if actions == ["L"]:
+        form, *what = options.v or ["human"]
+        if form not in {"human", "machine"} or what not in ([], ["processes"], ["keepalive"]):
+            raise UsageError("-v takes human or machine, then processes or keepalive")
+        await _list(call, *what, as_json=form == "machine")
         return 0
+    check_root(call.request.uid, "change which programs are kept running")
+    if actions[0] in {"r", "R"}:
+        await _register(call)
+    else:
+        await _change(Registry(call.cluster), actions[0], options)
+    return 0
 
-    async def _list(self, output: Output, what: str = "", *, as_json: bool) -> None:
-        now = await self._registry.wait_read()
-        view = self._cluster.state.view
-        if as_json:
-            listing = dump_listing(now, view)
-            if what == "keepalive":
-                del listing["slots"]
-            shown = listing["slots"] if what == "processes" else listing
-            await output.write(json.dumps(shown, indent=2) + "\n")
-            return
-        text = "" if what == "processes" else describe(now)
-        if what != "keepalive" and now.slots:
-            text += render_table(HEADS, list_rows(now, view))
-        await output.write(text)
 
-    async def _register(
-        self, request: Request, options: argparse.Namespace, output: Output
-    ) -> None:
-        file, pid = (options.r, None) if options.r else (options.R[0], _parse_number(options.R[1]))
-        programs = await read_programs(request, file, options)
-        registration = Registration(programs, options, self._cluster.state.view)
-        registration.check_new(await self._registry.wait_read())
-        if pid:
-            node = await self._foreign.find(pid)
-            if node is None:
-                raise SsiError(f"there is no process {pid}")
-            slots = registration.adopt(pid, node, self._registry.now)
-        else:
-            slots = registration.list_slots()
-        for number in await self._registry.register(programs, slots):
-            await output.write(f"slot {number}\n")
+async def _list(call: Invocation, what: str = "", *, as_json: bool) -> None:
+    now = await Registry(call.cluster).wait_read()
+    view = call.view
+    if as_json:
+        listing = dump_listing(now, view)
+        if what == "keepalive":
+            del listing["slots"]
+        shown = listing["slots"] if what == "processes" else listing
+        await call.output.write(json.dumps(shown, indent=2) + "\n")
+        return
+    text = "" if what == "processes" else describe(now)
+    if what != "keepalive" and now.slots:
+        text += render_table(HEADS, list_rows(now, view))
+    await call.output.write(text)
 
-    async def _change(self, action: str, options: argparse.Namespace) -> None:
-        match action:
-            case "q" | "Q":
-                mode = Mode.QUIESCED if action == "q" else Mode.OFF
-                await self._registry.set_mode(mode, kill=options.k and action == "Q")
-            case "X":
-                await self._registry.set_mode(Mode.ON)
-            case "z":
-                most = _parse_number(options.z)
-                if not 1 <= most <= MAX_SLOTS:
-                    raise UsageError(f"there may be 1 to {MAX_SLOTS} slots, not {most}")
-                await self._registry.limit(most)
-            case "x":
-                await self._registry.clear(await self._find(options, "D", "P", "S"), kill=options.k)
-            case _:
-                numbers = await self._find(options, "d", "p", "s", "g")
-                await self._registry.drop(numbers, kill=options.k)
 
-    async def _find(self, options: argparse.Namespace, *names: str) -> list[int]:
-        """Return the slots that the options select."""
-        given = [name for name in names if getattr(options, name) is not None]
-        if len(given) != 1:
-            raise UsageError(f"-x needs one of -{' -'.join(names)}", hint="spawndaemon --help")
-        value = getattr(options, given[0])
-        now = await self._registry.wait_read()
-        numbers = find_slots(now.slots, _make_test(now, given[0].lower(), value, exact=options.a))
-        if not numbers:
-            what = {"d": "program", "p": "PID", "s": "slot", "g": "group"}[given[0].lower()]
-            shown = " ".join(value) if isinstance(value, list) else value
-            raise NotRegistered(f"no {what} {shown} is registered", hint="spawndaemon -L")
-        return numbers
+async def _register(call: Invocation) -> None:
+    options, registry = call.options, Registry(call.cluster)
+    file, pid = (options.r, None) if options.r else (options.R[0], _parse_number(options.R[1]))
+    programs = await read_programs(call.request, file, options)
+    registration = Registration(programs, options, call.view)
+    registration.check_new(await registry.wait_read())
+    if pid:
+        node = await call.space.foreign.find(pid)
+        if node is None:
+            raise SsiError(f"there is no process {pid}")
+        slots = registration.adopt(pid, node, registry.now)
+    else:
+        slots = registration.list_slots()
+    for number in await registry.register(programs, slots):
+        await call.output.write(f"slot {number}\n")
+
+
+async def _change(registry: Registry, action: str, options: argparse.Namespace) -> None:
+    match action:
+        case "q" | "Q":
+            mode = Mode.QUIESCED if action == "q" else Mode.OFF
+            await registry.set_mode(mode, kill=options.k and action == "Q")
+        case "X":
+            await registry.set_mode(Mode.ON)
+        case "z":
+            most = _parse_number(options.z)
+            if not 1 <= most <= MAX_SLOTS:
+                raise UsageError(f"there may be 1 to {MAX_SLOTS} slots, not {most}")
+            await registry.limit(most)
+        case "x":
+            await registry.clear(await _find(registry, options, "D", "P", "S"), kill=options.k)
+        case _:
+            numbers = await _find(registry, options, "d", "p", "s", "g")
+            await registry.drop(numbers, kill=options.k)
+
+
+async def _find(registry: Registry, options: argparse.Namespace, *names: str) -> list[int]:
+    """Return the slots that the options select."""
+    given = [name for name in names if getattr(options, name) is not None]
+    if len(given) != 1:
+        raise UsageError(f"-x needs one of -{' -'.join(names)}", hint="spawndaemon --help")
+    value = getattr(options, given[0])
+    now = await registry.wait_read()
+    numbers = find_slots(now.slots, _make_test(now, given[0].lower(), value, exact=options.a))
+    if not numbers:
+        what = {"d": "program", "p": "PID", "s": "slot", "g": "group"}[given[0].lower()]
+        shown = " ".join(value) if isinstance(value, list) else value
+        raise NotRegistered(f"no {what} {shown} is registered", hint="spawndaemon -L")
+    return numbers
 
 
 def _make_test(
@@ -154,44 +178,6 @@ def _parse_number(text: str) -> int:
     if not re.fullmatch(r"\d{1,7}", text) or not int(text):
         raise UsageError(f"{text!r} is no number from 1 on")
     return int(text)
-
-
-def _keepalive_parser() -> Parser:
-    parser = Parser(
-        "keepalive",
-        "Tell whether registered programs are kept running (see spawndaemon), or begin or stop to "
-        "keep them running, in the whole cluster. Keepalive is a part of each node's daemon.",
-        json=True,
-    )
-    parser.add_argument(
-        "action", metavar="ACTION", nargs="?", choices=("status", "start", "stop"),
-        default="status", help="status (the default), start or stop: running programs go on",
-    )  # fmt: skip
-    parser.add_argument("-k", dest="kill", action="store_true", help="with stop: end all programs")
-    return parser
-
-
-def _parser() -> Parser:
-    parser = Parser(
-        "spawndaemon",
-        "Register programs with keepalive, which keeps them running, on another node when their "
-        "node is gone. Changes are for root.",
-    )
-    parser.usage = """\
-spawndaemon [-i NODES] [-n TIMES] [-F NODE [-B NODE]...] [-Z POLICY] [-U] [-o] [-a]
-                   [-c down=STATUS] [-c reject=STATUS] -r FILE
-       spawndaemon [options as above] -R FILE PID
-       spawndaemon [-k] -x {-D PATH | -P PID | -S SLOT}
-       spawndaemon [-k] {[-a] -d PATH [ARG]... | -p PID | -g GROUP | -s SLOT}
-       spawndaemon {-q | [-k] -Q | -X | -z SLOTS}
-       spawndaemon -L [-v {human | machine} [processes | keepalive]]"""
-    parser.epilog = (
-        f"FILE has lines KEY = VALUE, with these keys: {', '.join(KEYS)}. Only path is needed. A "
-        "group's FILE has a name, and member = FILE, or member = FILE critical, for each program."
-    )
-    _add_actions(parser.add_argument_group("actions"))
-    _add_places(parser.add_argument_group("how a program is registered"))
-    return parser
 
 
 def _add_actions(group: argparse._ArgumentGroup) -> None:
@@ -235,6 +221,3 @@ def _add_places(group: argparse._ArgumentGroup) -> None:
     add("-a", action="store_true", help="a path with other arguments counts as another program")
     add("-c", metavar="WORD=STATUS", action="append", help="down: after this exit status the "
         "program stays down; reject: the program restarts on another node")  # fmt: skip
-
-
-PARSERS = [_keepalive_parser, _parser]

@@ -7,11 +7,10 @@ import errno
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, cast
+from types import SimpleNamespace
 
 import pytest
 
-from ssi.node.daemon.applets.migrate import Migrate
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.members import Kind
 from support.local import Serving, serving
@@ -55,9 +54,8 @@ def nodes() -> Nodes:
 
 @pytest.fixture
 def running(tmp_path: Path, nodes: Nodes) -> Iterator[Serving]:
-    parts = cast("Any", nodes)
-    with serving(tmp_path) as found:
-        Migrate(parts, parts, parts, parts).register(found.server)
+    space = SimpleNamespace(departures=nodes, obstacles=nodes, members=nodes)
+    with serving(tmp_path, space=space) as found:
         yield found
 
 

@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""How an applet is declared: a function of an Invocation, under `@command` or `@applet`.
+
+This package's __init__.py imports each module that declares applets. A command's arguments are
+parsed for a caller elsewhere, by an argparse that neither prints nor exits.
+"""
+
+from __future__ import annotations
+
+import argparse
+import dataclasses
+import functools
+import json
+from collections.abc import Awaitable, Callable
+from typing import NoReturn
+
+from ssi.common.errors import Denied, UsageError
+from ssi.node.base.settings import Settings
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.state.view import View
+from ssi.node.migration.space import ProcessSpace
+from ssi.node.process.lineages import Lineages
+from ssi.node.services.leveller.service import Leveller
+from ssi.node.userland.local import LocalServer, Output, Request
+
+COMMIT_S = 10.0
+"""How long an applet waits for a change of the replicated state."""
+
+
+@dataclasses.dataclass(slots=True)
+class Invocation:
+    """One run of an applet: the parts of ssid that applets use, and the caller."""
+
+    settings: Settings
+    cluster: Cluster
+    ics: Ics
+    space: ProcessSpace
+    leveller: Leveller
+    lineages: Lineages
+    request: Request
+    output: Output
+    options: argparse.Namespace
+
+    @property
+    def view(self) -> View:
+        """The present view."""
+        return self.cluster.state.view
+
+    async def emit(self, value: object, text: str, indent: int | None = None) -> int:
+        """Write `value` for --json, else `text`; return the status 0."""
+        shown = json.dumps(value, indent=indent) + "\n" if self.options.json else text
+        await self.output.write(shown)
+        return 0
+
+
+class _Help(Exception):
+    """The caller asked for help; the argument is the help text."""
+
+
+class Parser(argparse.ArgumentParser):
+    """Parses an applet's arguments; raises UsageError for wrong ones."""
+
+    def __init__(self, name: str, description: str) -> None:
+        super().__init__(
+            prog=name, description=description, allow_abbrev=False,
+            # Not the width of whatever terminal the daemon was started from.
+            formatter_class=functools.partial(argparse.HelpFormatter, width=80),
+            conflict_handler="resolve",  # shutdown -h is older than help
+        )  # fmt: skip
+
+    def error(self, message: str) -> NoReturn:
+        """Raise instead of exit."""
+        raise UsageError(message, hint=f"{self.prog} --help")
+
+    def print_help(self, file: object = None) -> NoReturn:  # noqa: ARG002
+        """Raise instead of print and exit."""
+        raise _Help(self.format_help())
+
+
+Handler = Callable[[Invocation], Awaitable[int]]
+"""Runs an applet; returns the exit status."""
+
+HANDLERS: dict[str, Handler] = {}
+PARSERS: dict[str, Callable[[], Parser]] = {}
+"""The applets that users type; the manual pages are made from these parsers, too."""
+
+
+def applet(name: str) -> Callable[[Handler], Handler]:
+    """Declare an applet that only programs call; it reads the request's arguments itself."""
+
+    def declare(handler: Handler) -> Handler:
+        HANDLERS[name] = handler
+        return handler
+
+    return declare
+
+
+def command(
+    name: str, description: str, add_arguments: Callable[[Parser], None] = lambda _: None, *,
+    json: bool = False,
+) -> Callable[[Handler], Handler]:  # fmt: skip
+    """Declare an applet that gets parsed options. With `json` it has the option --json."""
+
+    @functools.cache  # a node takes longer to build a parser than for all the rest of an answer
+    def make_parser() -> Parser:
+        parser = Parser(name, description)
+        if json:
+            parser.add_argument("--json", action="store_true", help="print JSON")
+        add_arguments(parser)
+        return parser
+
+    PARSERS[name] = make_parser
+    return applet(name)
+
+
+def serve_applets(
+    server: LocalServer, invoke: Callable[[Request, Output, argparse.Namespace], Invocation]
+) -> None:
+    """Register all applets with `server`."""
+
+    async def run(request: Request, output: Output) -> int:
+        options = argparse.Namespace()
+        if request.name in PARSERS:
+            try:
+                options = PARSERS[request.name]().parse_args(list(request.argv[1:]))
+            except _Help as text:
+                await output.write(str(text))
+                return 0
+        return await HANDLERS[request.name](invoke(request, output, options))
+
+    for name in HANDLERS:
+        server.serve(name, run)
+
+
+def add_node(parser: Parser) -> None:
+    """Give `parser` the argument NODE."""
+    parser.add_argument("node", metavar="NODE", help="number of the node")
+
+
+def parse_pid(text: str) -> int:
+    """Return the PID in `text`, or raise UsageError."""
+    if not (text.isascii() and text.isdigit() and len(text) <= 7 and int(text)):
+        raise UsageError(f"{text!r} is no PID")
+    return int(text)
+
+
+def check_root(uid: int, what: str) -> None:
+    """Raise Denied unless `uid` is root's."""
+    if uid != 0:
+        raise Denied(f"only root may {what}")
