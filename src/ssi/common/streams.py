@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import asyncio
 
-from ssi.common.wire import WINDOW
-
 
 class Credit:
     """How many bytes may still be sent on one stream."""
 
-    def __init__(self, window: int = WINDOW) -> None:
+    def __init__(self, window: int) -> None:
         self._free = window
         self._more = asyncio.Event()
 

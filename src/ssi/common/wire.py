@@ -13,7 +13,6 @@ Annotated[int, range(1, 128)]. A field that a message lacks gets its default.
 from __future__ import annotations
 
 import base64
-import binascii
 import dataclasses
 import enum
 import functools
@@ -41,9 +40,6 @@ MAX_LINE = 128 * 1024
 
 CHUNK = 16 * 1024
 """Bytes of a stream in one message."""
-
-WINDOW = 16 * CHUNK
-"""Bytes of one stream that may be under way before the receiver gave credit for more."""
 
 Message = dict[str, Any]
 
@@ -155,20 +151,6 @@ def get_flag(message: Mapping[str, object], key: str) -> bool:
     return value
 
 
-def get_texts(message: Mapping[str, object], key: str) -> list[str]:
-    """Return the list of texts in field `key`."""
-    values: list[object] = _field(message, key, list)
-    if not all(isinstance(value, str) for value in values):
-        raise ProtocolError(f"field {key!r} is not a list of texts")
-    return [str(value) for value in values]
-
-
-def get_ints(message: Mapping[str, object], key: str, low: int, high: int) -> list[int]:
-    """Return the list of whole numbers in field `key`, each from `low` to `high`."""
-    values: list[object] = _field(message, key, list)
-    return [get_int({key: value}, key, low, high) for value in values]
-
-
 def get_object(message: Mapping[str, object], key: str) -> Message:
     """Return the object in field `key`."""
     value: Message = _field(message, key, dict)
@@ -271,7 +253,7 @@ def get_bytes(message: Mapping[str, object], key: str) -> bytes:
     """Return the bytes in field `key`."""
     try:
         return base64.b64decode(get_text(message, key), validate=True)
-    except (binascii.Error, ValueError) as error:
+    except ValueError as error:
         raise ProtocolError(f"field {key!r} is not base64") from error
 
 

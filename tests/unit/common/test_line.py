@@ -81,8 +81,8 @@ def test_messages_leave_out_what_is_none(caplog: pytest.LogCaptureFixture) -> No
 
 def test_credit_holds_back_what_exceeds_it() -> None:
     async def body() -> None:
-        credit = Credit()
-        await credit.take(wire.WINDOW)
+        credit = Credit(1000)
+        await credit.take(1000)
         more = asyncio.ensure_future(credit.take(100))
         await asyncio.sleep(0)
         assert not more.done()

@@ -26,8 +26,6 @@ GETTERS: dict[str, tuple[Callable[[Mapping[str, object], str], object], type]] =
     "text": (wire.get_text, str),
     "int": (lambda message, key: wire.get_int(message, key, 0, 9), int),
     "flag": (wire.get_flag, bool),
-    "texts": (wire.get_texts, list),
-    "ints": (lambda message, key: wire.get_ints(message, key, 0, 9), list),
     "object": (wire.get_object, dict),
     "bytes": (wire.get_bytes, bytes),
 }
