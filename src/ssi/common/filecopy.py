@@ -14,6 +14,7 @@ import contextlib
 import io
 import os
 import secrets
+import shutil
 import signal
 import sys
 import tarfile
@@ -147,7 +148,7 @@ class Copy:
                         self.complain(path, error)
             while stream.read(BLOCK):  # the sender may still be writing the archive's padding
                 pass
-        except (tarfile.TarError, EOFError) as error:
+        except tarfile.TarError as error:
             raise CopyError(f"the copy was interrupted ({error})") from error
         finally:
             # Directories last: creating a file changes the directory's time, and needs write
@@ -205,16 +206,8 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, partial: Path) -> 
     source = archive.extractfile(member)
     assert source
     partial.touch(0o600, exist_ok=False)
-    with partial.open("wb", buffering=0) as file:
-        left = member.size
-        while left:
-            data = source.read(min(left, BLOCK))
-            if not data:
-                raise EOFError("the stream ended in a file")
-            left -= len(data)
-            view = memoryview(data)
-            while view:
-                view = view[file.write(view) :]
+    with partial.open("wb") as file:
+        shutil.copyfileobj(source, file, BLOCK)
 
 
 def _is_directory(path: Path) -> bool:
