@@ -94,19 +94,16 @@ class Node:
     last: Transition | None
 
 
-def _connect() -> socket.socket:
+def _check_cluster() -> None:
     if not DIRECTORY.is_dir():
-        raise NotOnCluster(f"this is no node of a cluster: {DIRECTORY} is missing")
-    line = socket.socket(socket.AF_UNIX)
-    try:
-        line.connect(str(DIRECTORY / frames.SOCKET_NAME))
-        data = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        if _CREDENTIALS.unpack(data)[1] != SERVER_UID:
-            raise ProtocolError(f"the listener in {DIRECTORY} is not the node daemon")
-    except BaseException:
-        line.close()
-        raise
-    return line
+        raise NotOnCluster(f"this is no node of a cluster: {DIRECTORY} is missing") from None
+
+
+def _connect(line: socket.socket) -> None:
+    line.connect(str(DIRECTORY / frames.SOCKET_NAME))
+    data = line.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    if _CREDENTIALS.unpack(data)[1] != SERVER_UID:
+        raise ProtocolError(f"the listener in {DIRECTORY} is not the node daemon")
 
 
 def _read(line: socket.socket, length: int) -> bytes:
@@ -127,16 +124,16 @@ def _read_frame(line: socket.socket) -> tuple[int, bytes]:
 def _open(words: tuple[str, ...], deadline: float) -> tuple[socket.socket, tuple[int, bytes]]:
     """Send a request; return the connection and the first frame of the answer."""
     while True:
-        line = None
+        _check_cluster()
+        line = socket.socket(socket.AF_UNIX)
         try:
-            line = _connect()
+            _connect(line)
             # When ssid refuses a caller, ssid sends the reason without reading the request.
             with contextlib.suppress(ConnectionError):
                 line.sendall(frames.encode_call(words))
             return line, _read_frame(line)
         except BaseException as error:
-            if line:
-                line.close()
+            line.close()
             if not isinstance(error, _RESTARTING):
                 raise
         _wait_step(deadline)
@@ -148,12 +145,6 @@ def _wait_step(deadline: float) -> None:
     time.sleep(STEP_S)
 
 
-def _raise(status: int, said: str) -> None:
-    first = said.strip().partition("\n")[0]
-    name, _, text = first.partition(": ")
-    raise _ERRORS.get(status, SsiError)(text or name or f"exit status {status}")
-
-
 def _read_answer(line: socket.socket, frame: tuple[int, bytes]) -> str:
     written = {Reply.STDOUT: bytearray(), Reply.STDERR: bytearray()}
     while frame[0] != Reply.END:
@@ -161,7 +152,9 @@ def _read_answer(line: socket.socket, frame: tuple[int, bytes]) -> str:
             written[Reply(frame[0])] += frame[1]
         frame = _read_frame(line)
     if status := frame[1][0]:
-        _raise(status, written[Reply.STDERR].decode(errors="replace"))
+        first = written[Reply.STDERR].decode(errors="replace").strip().partition("\n")[0]
+        name, _, text = first.partition(": ")
+        raise _ERRORS.get(status, SsiError)(text or name or f"exit status {status}")
     return written[Reply.STDOUT].decode(errors="replace")
 
 
@@ -261,8 +254,7 @@ def migrate(node: int, pid: int | None = None) -> None:
         with (directory / "goto").open("wb", buffering=0) as goto:
             goto.write(str(node).encode())
     except FileNotFoundError:
-        if not DIRECTORY.is_dir():
-            raise NotOnCluster(f"this is no node of a cluster: {DIRECTORY} is missing") from None
+        _check_cluster()
         raise CannotMove(f"there is no process {pid}") from None
     except OSError as error:
         _raise_refusal(error, directory, node)
