@@ -77,15 +77,6 @@ def _print(lines: Iterable[LogLine], *, as_json: bool) -> None:
     sys.stdout.flush()
 
 
-def _follow(history: History, since_us: int, *, as_json: bool) -> int:
-    try:
-        for lines in history.follow(sys.stdout.fileno()):
-            _print((line for line in lines if line.time_us >= since_us), as_json=as_json)
-    except KeyboardInterrupt:
-        return INTERRUPTED
-    return 0
-
-
 def run(args: argparse.Namespace) -> int:
     """Show logs."""
     nodes = frozenset[int]().union(*map(parse_nodes, args.nodes))
@@ -106,4 +97,10 @@ def _show(history: History, args: argparse.Namespace, since_us: int) -> int:
         print_json([_row(line) for line in lines])
         return 0
     _print(lines, as_json=args.json)
-    return _follow(history, since_us, as_json=args.json) if args.follow else 0
+    if args.follow:
+        try:
+            for news in history.follow(sys.stdout.fileno()):
+                _print((line for line in news if line.time_us >= since_us), as_json=args.json)
+        except KeyboardInterrupt:
+            return INTERRUPTED
+    return 0

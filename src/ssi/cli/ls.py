@@ -26,31 +26,27 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _status(place: ClusterPlace) -> dict[str, Any]:
-    try:
-        answer = ask(place, Status())
-    except SsiError as error:
-        return _without_nodes(place, f"crashed: {error}")
+def _describe(place: ClusterPlace, state: str, answer: wire.Message) -> dict[str, Any]:
+    # A supervisor of an older version does not send the last two fields.
     return {
-        "id": place.id, "state": "running",
-        "started": answer["started"], "nodes": answer["nodes"],
-        # A supervisor of an older version does not send these fields.
+        "id": place.id, "state": state,
+        "started": answer.get("started"), "nodes": answer.get("nodes", []),
         "lost": answer.get("lost", []), "published": answer.get("published", []),
     }  # fmt: skip
 
 
-def _without_nodes(place: ClusterPlace, state: str) -> dict[str, Any]:
-    return {"id": place.id, "state": state, "started": None, "nodes": [], "lost": [],
-            "published": []}  # fmt: skip
+def _status(place: ClusterPlace) -> dict[str, Any]:
+    try:
+        return _describe(place, "running", ask(place, Status()))
+    except SsiError as error:
+        return _describe(place, f"crashed: {error}", {})
 
 
 def _collect(*, kept: bool) -> list[dict[str, Any]]:
     running = list_running()
     clusters = [_status(place) for place in running]
     if kept:
-        clusters += [
-            _without_nodes(place, "stopped") for place in list_kept() if place not in running
-        ]
+        clusters += [_describe(one, "stopped", {}) for one in list_kept() if one not in running]
     return clusters
 
 

@@ -39,12 +39,12 @@ class Lines(Report):
     def __init__(self) -> None:
         self._start = self._step_start = self._last = time.monotonic()
 
-    def _print(self, text: str) -> None:
+    def note(self, text: str) -> None:
         talk.print(f"[{time.monotonic() - self._start:6.1f} s] {text}", markup=False)
 
     def step(self, name: str) -> None:
         self._step_start = self._last = time.monotonic()
-        self._print(name)
+        self.note(name)
 
     def progress(self, done: int, total: int) -> None:
         """Print the step's progress and estimated remaining time, every EVERY_S at most."""
@@ -53,10 +53,7 @@ class Lines(Report):
             return
         self._last = now
         left = (now - self._step_start) / done * max(0, total - done)
-        self._print(f"  {done} of {total}, {render_time(left)} left")
-
-    def note(self, text: str) -> None:
-        self._print(text)
+        self.note(f"  {done} of {total}, {render_time(left)} left")
 
 
 class Bars(Report):

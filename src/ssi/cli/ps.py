@@ -12,14 +12,13 @@ import argparse
 
 from ssi.cli.output import add_json, print_json, talk
 from ssi.cli.table import print_table
+from ssi.common.errors import NodeLost
 from ssi.common.textfile import make_printable
 from ssi.host.cluster.processes import Process, list_processes
 from ssi.host.cluster.spec import choose_running, parse_cluster
 
 HEADINGS = ("PID", "PPID", "NODE", "USER", "STAT", "TIME", "COMMAND")
 NUMBERS = {"PID", "PPID", "NODE", "TIME"}
-
-UNAVAILABLE = 69
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -50,4 +49,4 @@ def run(args: argparse.Namespace) -> int:
         print_table(HEADINGS, map(_list_cells, found), numbers=NUMBERS, cut=True)
     for node, why in silent.items():
         talk(f"ssi: node{node}: {why}")
-    return UNAVAILABLE if silent else 0
+    return NodeLost.exit_status if silent else 0

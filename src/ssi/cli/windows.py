@@ -57,12 +57,6 @@ def xterm_argv(cluster: int, node: int) -> list[str]:
     return ["xterm", "-T", f"node{node} of cluster {cluster}", "-e", *console_argv(cluster, node)]
 
 
-def tmux_argv(cluster: int, node: int) -> list[str]:
-    """Return the command that opens a tmux window for `node`."""
-    passed = [f"-e{name}={os.environ[name]}" for name in PASSED_ON if name in os.environ]
-    return ["tmux", "new-window", "-d", "-n", f"node{node}", *passed, *console_argv(cluster, node)]
-
-
 def open_windows(cluster: int, nodes: Iterable[int], choice: str) -> None:
     """Open a window for each of `nodes`. A failure is printed, not raised."""
     kind = _choose(choice)
@@ -91,10 +85,10 @@ def _open_xterm(cluster: int, node: int) -> str | None:
 
 
 def _open_tmux(cluster: int, node: int) -> str | None:
+    passed = [f"-e{name}={os.environ[name]}" for name in PASSED_ON if name in os.environ]
+    argv = ["tmux", "new-window", "-d", "-n", f"node{node}", *passed, *console_argv(cluster, node)]
     try:
-        done = subprocess.run(
-            tmux_argv(cluster, node), check=False, capture_output=True, text=True, timeout=10
-        )
+        done = subprocess.run(argv, check=False, capture_output=True, text=True, timeout=10)
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
     return done.stderr.strip() or "tmux failed" if done.returncode else None

@@ -12,20 +12,17 @@ from ssi.common.errors import SsiError
 from ssi.monitor.access import NodeAccess
 
 
-def _run(*, tour: bool) -> None:
-    if not importlib.util.find_spec("urwid"):  # a root that an older version has made
-        raise SsiError("this root has no urwid", hint="apt-get install python3-urwid")
-    from ssi.top.app import run_top  # noqa: PLC0415 - needs urwid
-
-    run_top(NodeAccess(api.node_number()), tour=tour)
-
-
 def main() -> int:
     """Run the command; return its exit status."""
     parser = argparse.ArgumentParser(prog="cluster top", description=__doc__)
     parser.add_argument("--tour", action="store_true", help="begin with the guided tour")
+    args = parser.parse_args()
     try:
-        _run(tour=parser.parse_args().tour)
+        if not importlib.util.find_spec("urwid"):  # a root that an older version has made
+            raise SsiError("this root has no urwid", hint="apt-get install python3-urwid")
+        from ssi.top.app import run_top  # noqa: PLC0415 - needs urwid
+
+        run_top(NodeAccess(api.node_number()), tour=args.tour)
     except SsiError as error:
         hint = f"{parser.prog}: hint: {error.hint}\n" if error.hint else ""
         parser.exit(error.exit_status, f"{parser.prog}: {error}\n{hint}")
