@@ -8,6 +8,7 @@ import socket
 from pathlib import Path
 
 from ssi.common import frames
+from ssi.node.base.smallfiles import on_failure
 
 DIRECTORY = Path("/run/ssi/public")
 BACKLOG = 128
@@ -21,13 +22,10 @@ def open_listener(directory: Path) -> socket.socket:
     fresh = directory / f".{frames.SOCKET_NAME}"
     fresh.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    try:
+    with on_failure(listener.close):
         listener.bind(os.fspath(fresh))
         fresh.chmod(0o666)  # all users may call; each applet checks the caller's rights
         listener.listen(BACKLOG)
         # Rename last: a socket that appears under this name is listening already.
         fresh.rename(path)
-    except BaseException:
-        listener.close()
-        raise
     return listener

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 _AT_ONCE = 64 * 1024
 _MODE = 0o666
@@ -23,6 +23,16 @@ def closing_fd(fd: int) -> Iterator[int]:
         yield fd
     finally:
         os.close(fd)
+
+
+@contextlib.contextmanager
+def on_failure(undo: Callable[[], None]) -> Iterator[None]:
+    """Call `undo` if the block fails or is cancelled."""
+    try:
+        yield
+    except BaseException:
+        undo()
+        raise
 
 
 def read_bytes(path: str | os.PathLike[str]) -> bytes:

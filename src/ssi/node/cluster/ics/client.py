@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import Message
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.cluster.ics.parts import WINDOW, Outlet, Receiver, Sender, render
 
 MAX_CALLS = 4096
@@ -111,23 +112,16 @@ class Client:
     ) -> Stream[Any]:
         """Begin a call; `alone` says that no parts follow. Raises a lost connection's error."""
         await self._slots.acquire()
-        if self._lost:
-            self._slots.release()
-            raise self._lost
         number = self._last + 1
-        try:
+        with on_failure(self._slots.release):
+            if self._lost:
+                raise self._lost
             line = render("call", id=number, name=name, alone=alone, payload=payload)
-        except BaseException:
-            self._slots.release()
-            raise
         self._last = number
         self._streams[number] = stream = Stream[Any](number, self._outlet, answer_type)
         self._outlet.post(line)
-        try:
+        with on_failure(stream.cancel):
             await self._outlet.drain()
-        except BaseException:
-            stream.cancel()
-            raise
         return stream
 
     def on_message(self, message: Message, size: int) -> None:

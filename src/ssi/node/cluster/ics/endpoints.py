@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import errno
 import random
@@ -10,6 +11,7 @@ import socket
 from collections.abc import Callable
 
 from ssi.common.addresses import node_address
+from ssi.node.base.smallfiles import on_failure
 
 PORT = 329
 """IANA has not assigned this port. Below 1024, so that no user of a node listens there while ssid
@@ -28,10 +30,18 @@ class Endpoints:
     port: int = PORT
     sources: range = RESERVED
 
+    async def connect(self, own: int, other: int, port: int) -> socket.socket:
+        """Return a non-blocking connection from node `own` to a port of `other`; raises OSError."""
+        connection = self.bind_own(own)
+        with on_failure(connection.close):
+            connection.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(connection, (self.address(other), port))
+        return connection
+
     def bind_own(self, node: int) -> socket.socket:
         """Return a socket from which `node` may connect; raises OSError."""
         own = socket.socket()
-        try:
+        with on_failure(own.close):
             own.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             for port in random.sample(self.sources, len(self.sources)):
                 try:
@@ -42,9 +52,6 @@ class Endpoints:
                 else:
                     return own
             raise OSError(errno.EADDRINUSE, "no port is left")
-        except BaseException:
-            own.close()
-            raise
 
     def listen(self, node: int) -> socket.socket:
         """Return a socket on which `node` listens; raises OSError."""

@@ -4,20 +4,17 @@
 from __future__ import annotations
 
 import asyncio
-import collections
-import contextlib
 import logging
 import socket
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from ssi.common.errors import ProtocolError
 from ssi.node.base.accepting import accept
 from ssi.node.base.complaints import Complaints
-from ssi.node.base.waiting import wait_at_most
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.cluster.ics.connection import HELLO_S, Connection
 from ssi.node.cluster.ics.endpoints import Endpoints
-from ssi.node.cluster.ics.hello import Hello
-from ssi.node.cluster.ics.known import Known
+from ssi.node.cluster.ics.known import Hello, Known
 from ssi.node.cluster.ics.secure import Security
 from ssi.node.cluster.ics.server import Handler, Server
 
@@ -41,14 +38,15 @@ class Gate:
         self._known = known
         self._handlers = handlers
         self._endpoints = endpoints
-        self._strangers: collections.Counter[str] = collections.Counter()
+        self._strangers: list[str] = []
+        """The address of each connection whose hello has not come."""
         self._guests: dict[int, Connection] = {}
         self._complaints: dict[str, Complaints] = {}
         known.on_loss.append(self._lose)
 
     def _lose(self, node: int) -> None:
         if node in self._guests:
-            self._guests[node].drop()
+            self._guests[node].close()
 
     def _complain(self, address: str, text: object) -> None:
         # Each address has its own rate limit, as long as the addresses are few.
@@ -73,59 +71,48 @@ class Gate:
         self, come: socket.socket, address: str, port: int, security: Security
     ) -> None:
         try:
-            with self._as_stranger(come, address, port):
-                connection, hello = await self._admit(come, address, security)
+            with on_failure(come.close):
+                self._check_capacity(address, port)
+            connection, hello = await self._admit(come, address, security)
         except TimeoutError:
             self._complain(address, f"no hello within {HELLO_S:g} s")
         except (OSError, ProtocolError) as error:
             self._complain(address, error)
         else:
-            await self._serve(connection, hello)
-
-    @contextlib.contextmanager
-    def _as_stranger(self, come: socket.socket, address: str, port: int) -> Iterator[None]:
-        try:
-            self._check_capacity(address, port)
-        except ProtocolError:
-            come.close()
-            raise
-        self._strangers[address] += 1
-        try:
-            yield
-        finally:
-            self._strangers[address] -= 1
-            self._strangers += collections.Counter()  # forgets addresses without connections
+            await self._serve(connection, hello, address)
 
     def _check_capacity(self, address: str, port: int) -> None:
         if port not in self._endpoints.sources:
             raise ProtocolError(f"the peer comes from port {port}, which is not reserved")
-        if self._strangers.total() >= STRANGERS or self._strangers[address] >= STRANGERS_EACH:
+        if len(self._strangers) >= STRANGERS or self._strangers.count(address) >= STRANGERS_EACH:
             raise ProtocolError("too many connections without a hello")
 
     async def _admit(
         self, come: socket.socket, address: str, security: Security
     ) -> tuple[Connection, Hello]:
         """Return a connection with a daemon of the cluster, and its hello."""
-        async with asyncio.timeout(HELLO_S):
-            connection = await Connection.accept(come, security.come)
-            try:
-                hello = await connection.receive_hello()
-                if address != self._endpoints.address(hello.node):
-                    raise ProtocolError(f"the peer says that it is node{hello.node}")
-                await self._wait_known(hello)
-            except ProtocolError as error:
-                await connection.refuse(error)
-                raise
-            except BaseException:
-                connection.drop()
-                raise
-        return connection, hello
+        self._strangers.append(address)
+        try:
+            async with asyncio.timeout(HELLO_S):
+                connection = await Connection.begin(come, security.come, comes=True)
+                with on_failure(connection.close):
+                    return connection, await self._check_hello(connection, address)
+        finally:
+            self._strangers.remove(address)
 
-    async def _wait_known(self, hello: Hello) -> None:
-        await wait_at_most(KNOWN_S, self._known.changes.wait_for(lambda: self._known.admits(hello)))
-        self._known.check(hello)
+    async def _check_hello(self, connection: Connection, address: str) -> Hello:
+        try:
+            hello = await connection.receive_hello()
+            if address != self._endpoints.address(hello.node):
+                raise ProtocolError(f"the peer says that it is node{hello.node}")
+            await self._known.changes.wait_within(KNOWN_S, lambda: self._known.admits(hello))
+            self._known.check(hello)
+        except ProtocolError as error:
+            await connection.refuse(error)
+            raise
+        return hello
 
-    async def _serve(self, connection: Connection, hello: Hello) -> None:
+    async def _serve(self, connection: Connection, hello: Hello, address: str) -> None:
         """Answer the calls of one node until the connection ends."""
         self._lose(hello.node)  # the node's ssid has been restarted
         self._guests[hello.node] = connection
@@ -134,11 +121,11 @@ class Gate:
             async with asyncio.TaskGroup() as group:
                 server = Server(hello.node, connection, self._handlers, group)
                 try:
-                    await connection.run(server.on_message, answers=True)
+                    await connection.take_messages(server.on_message, answers=True)
                 except ProtocolError as error:
-                    self._complain(connection.address, error)
+                    self._complain(address, error)
                 finally:
-                    connection.drop()
+                    connection.close()
                     server.end()
         finally:
             if self._guests.get(hello.node) is connection:

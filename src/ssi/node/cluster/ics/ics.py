@@ -13,8 +13,7 @@ from ssi.common.errors import ProtocolError, TimedOut
 from ssi.node.cluster.ics.client import Client, Stream
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.gate import Gate
-from ssi.node.cluster.ics.hello import Hello
-from ssi.node.cluster.ics.known import Known
+from ssi.node.cluster.ics.known import Hello, Known
 from ssi.node.cluster.ics.link import Link
 from ssi.node.cluster.ics.own import ask_self
 from ssi.node.cluster.ics.request import A, Request

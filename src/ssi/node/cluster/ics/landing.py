@@ -18,6 +18,7 @@ from typing import Annotated
 
 from ssi.common.wire import Record
 from ssi.node.base.accepting import accept
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.cluster.ics.connection import set_options
 from ssi.node.cluster.ics.endpoints import Endpoints
 
@@ -62,26 +63,20 @@ class Landing:
             while True:
                 come, (address, port) = await accept(self._listener)
                 known = address == self._endpoints.address(self._other)
-                if known and port in self._endpoints.sources and await self._receive_token(come):
-                    return come
+                with contextlib.suppress(OSError), on_failure(come.close):
+                    if known and port in self._endpoints.sources and await self._has_token(come):
+                        return come
                 logger.warning("refused from %s: no connection of a move", address)
                 come.close()
 
-    async def _receive_token(self, come: socket.socket) -> bool:
-        try:
-            come.setblocking(False)
-            set_options(come)
-            token = b""
-            while len(token) < TOKEN:
-                data = await asyncio.get_running_loop().sock_recv(come, TOKEN - len(token))
-                if not data:
-                    break
-                token += data
-        except OSError:
-            return False
-        except BaseException:
-            come.close()
-            raise
+    async def _has_token(self, come: socket.socket) -> bool:
+        set_options(come)
+        token = b""
+        while len(token) < TOKEN:
+            data = await asyncio.get_running_loop().sock_recv(come, TOKEN - len(token))
+            if not data:
+                break
+            token += data
         return hmac.compare_digest(token, self._token)
 
     def __enter__(self) -> Landing:
@@ -98,20 +93,13 @@ async def connect(
 
     Raises OSError, TimeoutError.
     """
-    endpoints = endpoints or Endpoints()
-    connection = endpoints.bind_own(own)
-    try:
-        connection.setblocking(False)
-        loop = asyncio.get_running_loop()
-        async with asyncio.timeout(CONNECT_S):
-            await loop.sock_connect(connection, (endpoints.address(other), landing.port))
+    async with asyncio.timeout(CONNECT_S):
+        connection = await (endpoints or Endpoints()).connect(own, other, landing.port)
+        with on_failure(connection.close):
             set_options(connection)
-            await loop.sock_sendall(connection, landing.token)
-        # CRIU needs a blocking socket.
-        connection.setblocking(True)
-        with contextlib.suppress(PermissionError):  # only root may
-            connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, UNDERWAY)
-    except BaseException:
-        connection.close()
-        raise
+            await asyncio.get_running_loop().sock_sendall(connection, landing.token)
+            # CRIU needs a blocking socket.
+            connection.setblocking(True)
+            with contextlib.suppress(PermissionError):  # only root may
+                connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, UNDERWAY)
     return connection

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import MAX_LINE
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.waiting import wait_readable, wait_writable
 
 READ_BYTES = 64 * 1024
@@ -35,7 +36,7 @@ async def secure(
     protected = context.wrap_socket(
         connection, server_side=comes, do_handshake_on_connect=False, suppress_ragged_eofs=True
     )
-    try:
+    with on_failure(protected.close):
         while True:
             try:
                 protected.do_handshake()
@@ -45,9 +46,6 @@ async def secure(
                 await wait_writable(protected.fileno())
             else:
                 return protected
-    except BaseException:
-        protected.close()
-        raise
 
 
 class Lines:

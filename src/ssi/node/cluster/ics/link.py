@@ -8,6 +8,7 @@ import logging
 
 from ssi.common.errors import NodeLost, ProtocolError
 from ssi.node.base.complaints import Complaints
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.cluster.ics.client import Client
 from ssi.node.cluster.ics.connection import Connection
 from ssi.node.cluster.ics.endpoints import Endpoints
@@ -65,13 +66,13 @@ class Link:
             client = Client(connection)
             found.set_result(client)
             try:
-                await connection.run(client.on_message, answers=False)
+                await connection.take_messages(client.on_message, answers=False)
                 loss = NodeLost(f"node{self._node}: its daemon has ended the connection")
             except ProtocolError as error:
-                self._complain(error)
+                self._complaints.add(f"node{self._node}", error)
                 loss = NodeLost(f"node{self._node}: its daemon does not keep to the protocol")
             finally:
-                connection.drop()
+                connection.close()
                 client.end(loss)
         except NodeLost as error:
             loss = error
@@ -80,9 +81,6 @@ class Link:
                 self._open = None
             if not found.done():
                 found.set_exception(loss)
-
-    def _complain(self, error: object) -> None:
-        self._complaints.add(f"node{self._node}", error)
 
     async def _connect(self) -> Connection:
         said: object = "no answer"
@@ -95,20 +93,17 @@ class Link:
                         said = error
                     await asyncio.sleep(AGAIN_S)
         except TimeoutError as error:
-            self._complain(said)
+            self._complaints.add(f"node{self._node}", said)
             raise NodeLost(f"node{self._node} does not answer: {said}") from error
 
     async def _try(self) -> Connection:
-        own = self._endpoints.bind_own(self._known.own.node)
-        address = (self._endpoints.address(self._node), self._endpoints.port)
-        connection = await Connection.open(own, address, self._security.open)
-        try:
+        own, port = self._known.own.node, self._endpoints.port
+        connected = await self._endpoints.connect(own, self._node, port)
+        connection = await Connection.begin(connected, self._security.open, comes=False)
+        with on_failure(connection.close):
             connection.greet(self._known.own)
             hello = await connection.receive_hello()
             if hello.node != self._node:
                 raise ProtocolError(f"node{hello.node} answers for node{self._node}")
             self._known.check(hello)
-        except BaseException:
-            connection.drop()
-            raise
         return connection
