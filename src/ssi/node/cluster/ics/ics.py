@@ -8,17 +8,18 @@ import contextlib
 import hmac
 from collections.abc import AsyncIterator, Callable
 
+from ssi.common import wire
 from ssi.common.addresses import node_name
 from ssi.common.errors import ProtocolError, TimedOut
 from ssi.node.cluster.ics.client import Client, Stream
+from ssi.node.cluster.ics.connection import Take
 from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.gate import Gate
 from ssi.node.cluster.ics.known import Hello, Known
 from ssi.node.cluster.ics.link import Link
-from ssi.node.cluster.ics.own import ask_self
 from ssi.node.cluster.ics.request import A, Request
 from ssi.node.cluster.ics.secure import KEY_BYTES, Security, make_security
-from ssi.node.cluster.ics.server import Call, Handler
+from ssi.node.cluster.ics.server import Call, Handler, Server
 from ssi.node.cluster.state.view import View
 
 __all__ = ["Call", "Handler", "Ics", "Ping", "Request", "Stream"]
@@ -32,6 +33,19 @@ class Ping(Request[None], kind="ping"):
 
 async def _answer_ping(_request: Ping, _call: Call) -> None:
     pass
+
+
+class _Loopback:
+    """An outlet to a receiver in this process."""
+
+    take: Take
+
+    def post(self, line: bytes) -> None:
+        """Hand `line` over in the loop's next turn."""
+        asyncio.get_running_loop().call_soon(lambda: self.take(wire.decode(line), len(line)))
+
+    async def drain(self) -> None:
+        """Return at once: no line is under way for long."""
 
 
 class Ics:
@@ -81,7 +95,10 @@ class Ics:
         """Talk to the other nodes until cancelled."""
         security = self._secure(await self._key, node_name(self.node))
         async with asyncio.TaskGroup() as group:
-            self._own = ask_self(self.node, self._handlers, group)
+            there, back = _Loopback(), _Loopback()
+            self._own = Client(there)
+            there.take = Server(self.node, back, self._handlers, group).on_message
+            back.take = self._own.on_message
             self._make_link = lambda node: Link(node, self._known, self._endpoints, security, group)
             self._ready.set()
             await self._gate.run(security)

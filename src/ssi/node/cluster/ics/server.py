@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
@@ -19,26 +20,24 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
+@dataclasses.dataclass(eq=False, repr=False)
 class Call:
     """A call as its handler sees it."""
 
-    def __init__(
-        self, node: int, name: str, payload: Message, sender: Sender, receiver: Receiver
-    ) -> None:
-        self.node = node
-        """The calling node."""
-        self.name = name
-        self.payload = payload
-        self._sender = sender
-        self._receiver = receiver
+    node: int
+    """The calling node."""
+    name: str
+    payload: Message
+    sender: Sender
+    receiver: Receiver
 
     async def receive(self, kind: type[T]) -> T | None:
         """Return the next part from the caller, None behind the last."""
-        return await self._receiver.receive(kind)
+        return await self.receiver.receive(kind)
 
     async def send(self, payload: object) -> None:
         """Send the caller a part; waits while the caller does not consume earlier parts."""
-        await self._sender.send(payload)
+        await self.sender.send(payload)
 
 
 Handler = Callable[[Call], Awaitable[object]]
@@ -56,33 +55,6 @@ def _render_error(number: int, error: SsiError) -> bytes:
     return render("answer", id=number, **fields)
 
 
-class _Running:
-    """One call while its handler runs."""
-
-    def __init__(self, number: int, outlet: Outlet) -> None:
-        self.sender = Sender(number, outlet)
-        self.receiver = Receiver(number, outlet)
-        self.task: asyncio.Task[bytes] | None = None
-        self._cancelled = False
-
-    def on_message(self, kind: str, message: Message, size: int) -> None:
-        match kind:
-            case "part":
-                self.receiver.put(wire.get_object(message, "payload"), size)
-            case "finish":
-                self.receiver.end()
-            case "credit":
-                self.sender.add(wire.get_int(message, "bytes", 1, WINDOW))
-            case _:
-                self.cancel()
-
-    def cancel(self) -> None:
-        """Cancel the handler only once: the handler may have to wait during its cleanup."""
-        if self.task and not self._cancelled:
-            self._cancelled = True
-            self.task.cancel()
-
-
 class Server:
     """All calls of one node over one connection."""
 
@@ -95,7 +67,9 @@ class Server:
         self._handlers = handlers
         self._group = group
         self._last = 0
-        self._running: dict[int, _Running] = {}
+        self._running: dict[int, Call] = {}
+        self._uncancelled: dict[int, asyncio.Task[bytes]] = {}
+        """A handler is cancelled only once: the handler may have to wait during its cleanup."""
 
     def on_message(self, message: Message, size: int) -> None:
         """Take a message from the node, or raise ProtocolError."""
@@ -103,11 +77,18 @@ class Server:
         number = wire.get_int(message, "id", 1, MAX_ID)
         if kind == "call":
             self._begin(number, message)
-        elif number in self._running:
-            self._running[number].on_message(kind, message, size)
         elif number > self._last:
             raise ProtocolError(f"{kind} for call {number}, which has not begun")
-        # Otherwise the call's handler ended while this message was under way.
+        elif number not in self._running:
+            return  # the call's handler ended while this message was under way
+        elif kind == "part":
+            self._running[number].receiver.put(wire.get_object(message, "payload"), size)
+        elif kind == "finish":
+            self._running[number].receiver.end()
+        elif kind == "credit":
+            self._running[number].sender.add(wire.get_int(message, "bytes", 1, WINDOW))
+        elif number in self._uncancelled:
+            self._uncancelled.pop(number).cancel()
 
     def _begin(self, number: int, message: Message) -> None:
         name, payload = wire.get_text(message, "name"), wire.get_object(message, "payload")
@@ -117,31 +98,29 @@ class Server:
         if len(self._running) >= MAX_CALLS:
             raise ProtocolError(f"more than {MAX_CALLS} calls at once")
         self._last = number
-        self._running[number] = running = _Running(number, self._outlet)
+        sender, receiver = Sender(number, self._outlet), Receiver(number, self._outlet)
         if alone:
-            running.receiver.end()
-        call = Call(self._node, name, payload, running.sender, running.receiver)
-        running.task = self._group.create_task(self._run(number, call))
+            receiver.end()
+        self._running[number] = call = Call(self._node, name, payload, sender, receiver)
+        self._uncancelled[number] = task = self._group.create_task(self._run(number, call))
         # Not at the end of the coroutine: a task that is cancelled at once never runs.
-        running.task.add_done_callback(lambda task: self._end(number, task))
+        task.add_done_callback(lambda task: self._end(number, task))
 
     async def _run(self, number: int, call: Call) -> bytes:
         """Run the handler; return the line with its answer."""
         try:
-            return render("answer", id=number, payload=await self._handle(call))
+            if call.name not in self._handlers:
+                raise SsiError(f"the node daemon knows no {call.name!r:.60}")
+            return render("answer", id=number, payload=await self._handlers[call.name](call))
         except SsiError as error:
             return _render_error(number, error)
         except Exception:
             logger.exception("%s, asked by node%d", call.name, self._node)
             return _render_error(number, SsiError("an error in the node daemon; see its log"))
 
-    async def _handle(self, call: Call) -> object:
-        if call.name not in self._handlers:
-            raise SsiError(f"the node daemon knows no {call.name!r:.60}")
-        return await self._handlers[call.name](call)
-
     def _end(self, number: int, task: asyncio.Task[bytes]) -> None:
         self._running.pop(number).sender.end()
+        self._uncancelled.pop(number, None)
         if task.cancelled():
             self._outlet.post(_render_error(number, SsiError("the call was cancelled")))
         else:
@@ -149,5 +128,6 @@ class Server:
 
     def end(self) -> None:
         """Cancel the running handlers: the connection is gone, so no caller waits."""
-        for running in self._running.values():
-            running.cancel()
+        for task in self._uncancelled.values():
+            task.cancel()
+        self._uncancelled.clear()
