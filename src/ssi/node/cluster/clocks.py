@@ -13,7 +13,7 @@ import logging
 import time
 
 from ssi.common.errors import SsiError
-from ssi.node.base.waiting import wait_at_most
+from ssi.node.base.libc import LIBC
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -50,19 +50,14 @@ def correction(samples: list[Sample]) -> float:
     return best.ahead_s if abs(best.ahead_s) > max(best.doubt_s, CALM_S) else 0.0
 
 
-class _TimeVal(ctypes.Structure):
-    _fields_ = (("seconds", ctypes.c_long), ("microseconds", ctypes.c_long))
-
-
 def correct_clock(by_s: float) -> None:
     """Move this kernel's clock by `by_s` seconds: slowly if the correction is small."""
     if abs(by_s) > STEP_S:
         logger.warning("the clock is set by %+.3f s", by_s)
         time.clock_settime(time.CLOCK_REALTIME, time.time() + by_s)
         return
-    microseconds = round(by_s * 1e6)
-    delta = _TimeVal(0, microseconds)
-    if ctypes.CDLL(None, use_errno=True).adjtime(ctypes.byref(delta), None):
+    timeval = (ctypes.c_long * 2)(0, round(by_s * 1e6))  # seconds, microseconds
+    if LIBC.adjtime(timeval, None):
         logger.warning("adjtime: errno %d", ctypes.get_errno())
 
 
@@ -87,10 +82,10 @@ class Clocks:
             leader = self._leader
             if leader is not None and leader != self._cluster.node:
                 await self._follow(leader)
-            await wait_at_most(EVERY_S, self._wait_other(leader))
+            await self._wait_other(leader)
 
     async def _wait_other(self, leader: int | None) -> None:
-        await self._cluster.changes.wait_for(lambda: self._leader != leader)
+        await self._cluster.changes.wait_within(EVERY_S, lambda: self._leader != leader)
 
     @property
     def _leader(self) -> int | None:

@@ -99,14 +99,11 @@ class Cluster:
         """Wait until the state is known; return it. Raises TimedOut."""
         if self.known:
             return self.known
-        try:
-            async with asyncio.timeout(timeout_s):
-                await self.changes.wait_for(lambda: self.known is not None)
-        except TimeoutError as error:
+        if not await self.changes.wait_within(timeout_s, lambda: self.known is not None):
             raise TimedOut(
                 f"node{self.node} has not learnt the cluster's state in {timeout_s:.0f} s",
                 hint="`ssi ls -v` on the host shows what each node sees",
-            ) from error
+            )
         assert self.known
         return self.known
 

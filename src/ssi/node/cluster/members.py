@@ -13,7 +13,7 @@ from ssi.common.errors import TimedOut
 from ssi.common.hostmessages import ExpectedVotes, Heard, RingChanged
 from ssi.node.base.hostline import HostLine
 from ssi.node.cluster import silence
-from ssi.node.cluster.quorum import CorosyncError, Quorum, Ring, Votes
+from ssi.node.cluster.quorum import Connection, CorosyncError, Quorum
 
 logger = logging.getLogger(__name__)
 
@@ -38,10 +38,11 @@ class Members:
         self._node = node
         self._corosync_fd = corosync_fd
         self._host = host
-        self._votes: Votes | None = None
+        self._votes: Connection | None = None
         self._expected: int | None = None
         self._claims = False
-        self.view: Ring | None = None
+        self.view: RingChanged | None = None
+        """The ring: not yet a view of the cluster, which wants confirmed deaths."""
         self.votes = False
         """This node has a vote: it has mounted the root, or is the first to."""
         self.founds = False
@@ -56,25 +57,22 @@ class Members:
         try:
             async with asyncio.timeout(timeout_s):
                 quorum = await retry(lambda: Quorum(self._see))
-                self._votes = await retry(Votes)
+                self._votes = await retry(lambda: Connection("votequorum", 8, None))
                 counters = await retry(silence.Counters)
                 await retry(quorum.track)
         except TimeoutError as error:
             raise TimedOut(
                 f"corosync did not answer within {timeout_s:.0f} s", hint="see its corosync.log"
             ) from error
-        self._watch_silence(counters)
-        asyncio.get_running_loop().add_reader(quorum.fileno(), self._dispatch, quorum)
-        # The datagram connection does not show corosync's end.
-        asyncio.get_running_loop().add_reader(self._corosync_fd, self._lose)
-
-    def _watch_silence(self, counters: silence.Counters) -> None:
         loop = asyncio.get_running_loop()
 
         def report(heard: set[int], failed: set[int]) -> None:
             loop.call_soon_threadsafe(self._on_joins, heard, failed)
 
         threading.Thread(target=silence.watch, args=(counters, report), daemon=True).start()
+        loop.add_reader(quorum.fileno(), self._dispatch, quorum)
+        # The datagram connection does not show corosync's end.
+        loop.add_reader(self._corosync_fd, self._lose, self._corosync_fd)
 
     def _on_joins(self, heard: set[int], failed: set[int]) -> None:
         """Report to the host, and give up the silent strangers that other nodes have given up.
@@ -85,20 +83,19 @@ class Members:
         if self.view and (gone := failed - heard - {self._node, *self.view.members}):
             silence.send_leave(self._node, 0, gone)
 
-    def _lose(self) -> None:
-        asyncio.get_running_loop().remove_reader(self._corosync_fd)
+    def _lose(self, fd: int) -> None:
+        asyncio.get_running_loop().remove_reader(fd)
         self.on_gone()
 
     def _dispatch(self, quorum: Quorum) -> None:
         try:
             quorum.dispatch()
         except CorosyncError:
-            asyncio.get_running_loop().remove_reader(quorum.fileno())
-            self.on_gone()
+            self._lose(quorum.fileno())
 
-    def _see(self, view: Ring) -> None:
+    def _see(self, view: RingChanged) -> None:
         self.view = view
-        self._host.send(RingChanged(view.ring, view.quorate, view.members))
+        self._host.send(view)
         self._apply()
         self.on_facts()
 
@@ -114,20 +111,19 @@ class Members:
         node's vote before it expects fewer.
         """
         self._apply_expected()
-        if self._claims and self._try_change(lambda votes: votes.set_votes(self._node, 1)):
+        if self._claims and self._try_change("setvotes", self._node, 1):
             self._claims = False
             self._apply_expected()
 
     def _apply_expected(self) -> None:
-        expected = self._expected
-        if expected is not None and self._try_change(lambda votes: votes.set_expected(expected)):
+        if self._expected is not None and self._try_change("setexpected", self._expected):
             self._expected = None
 
-    def _try_change(self, call: Callable[[Votes], None]) -> bool:
+    def _try_change(self, function: str, *arguments: int) -> bool:
         if self._votes is None:
             return False
         try:
-            call(self._votes)
+            self._votes.call(function, *arguments)
         except CorosyncError as error:
             logger.info("%s", error)
             return False

@@ -4,10 +4,10 @@
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError
+from ssi.common.hostmessages import RingChanged
 
 CS_OK = 1
 CS_ERR_TRY_AGAIN = 6
@@ -79,19 +79,10 @@ class Connection:
         self.is_taken("dispatch", CS_DISPATCH_ALL)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Ring:
-    """The members corosync sees: not yet a view of the cluster, which wants confirmed deaths."""
-
-    ring: int
-    quorate: bool
-    members: tuple[int, ...]
-
-
 class Quorum(Connection):
     """A connection to corosync that calls `on_view` at each change of the membership."""
 
-    def __init__(self, on_view: Callable[[Ring], None]) -> None:
+    def __init__(self, on_view: Callable[[RingChanged], None]) -> None:
         """Connect, or raise CorosyncError: while corosync starts, try again."""
         self._on_view = on_view
         # Kept, or the C library would call freed memory.
@@ -101,23 +92,8 @@ class Quorum(Connection):
 
     def _note(self, _handle: int, quorate: int, ring: int, count: int, members: object) -> None:
         numbers = tuple(sorted(members[i] for i in range(count)))  # type: ignore[index]
-        self._on_view(Ring(ring=ring, quorate=bool(quorate), members=numbers))
+        self._on_view(RingChanged(ring, bool(quorate), numbers))
 
     def track(self) -> None:
         """Subscribe to the present ring and every later ring."""
         self.call("trackstart", CS_TRACK_CURRENT_AND_CHANGES)
-
-
-class Votes(Connection):
-    """Changes votes and expected votes in the running votequorum."""
-
-    def __init__(self) -> None:
-        super().__init__("votequorum", 8, None)
-
-    def set_votes(self, node: int, votes: int) -> None:
-        """Set the number of votes of `node`."""
-        self.call("setvotes", node, votes)
-
-    def set_expected(self, votes: int) -> None:
-        """Set the votes expected in the whole cluster; more than half of them are a quorum."""
-        self.call("setexpected", votes)

@@ -28,18 +28,15 @@ from typing import Annotated, Generic, TypeVar
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
+from ssi.common.tagged import Tagged
 from ssi.common.wire import Message, Natural
 from ssi.node.cluster.state.operation import Positive
 
 S = TypeVar("S")
 
 
-class GroupMessage(wire.Record):
+class GroupMessage(Tagged):
     """The base of the messages between replicas."""
-
-    def dump(self) -> Message:
-        """Return the message with its kind."""
-        return {"is": self.KIND, **vars(self)}
 
 
 class Do(GroupMessage, kind="do"):

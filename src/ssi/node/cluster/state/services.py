@@ -97,15 +97,12 @@ def are_held(services: Services, view: View) -> bool:
 
 def find_line(lines: Iterable[Entry], name: str) -> Entry | None:
     """Return the line of inittab.ssi that says where the service `name` runs."""
-    others = None
-    for line in lines:
-        if line.action != ACTION:
-            continue
-        if name in list_services(line.command):
-            return line
-        if OTHERS in list_services(line.command):
-            others = others or line
-    return others
+    candidates = [line for line in lines if line.action == ACTION]
+    for wanted in name, OTHERS:
+        for line in candidates:
+            if wanted in list_services(line.command):
+                return line
+    return None
 
 
 def place_services(lines: Iterable[Entry], installed: Iterable[Service]) -> list[Entry]:

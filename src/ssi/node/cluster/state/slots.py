@@ -54,7 +54,6 @@ class SlotState(enum.StrEnum):
 
 
 ENDS = frozenset({SlotState.SHUTDOWN, SlotState.ENDING, SlotState.LEAVING})
-_HELD = frozenset(SlotState) - {SlotState.DOWN}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -89,7 +88,7 @@ class Slot:
 
     def state_in(self, view: View) -> SlotState:
         """Return the slot's state, given that its node may be dead."""
-        if self.boot and not self.is_held(view) and self.state in _HELD:
+        if self.boot and not self.is_held(view) and self.state is not SlotState.DOWN:
             return SlotState.DEAD
         return self.state
 
