@@ -30,13 +30,8 @@ _LIMIT_NAME = 26
 
 _PACKED = struct.Struct("=4I")
 
-
-def _hold_nobody() -> bool:
-    return True
-
-
 judged: contextvars.ContextVar[tuple[int, Callable[[], bool]]] = contextvars.ContextVar(
-    "judged", default=(0, _hold_nobody)
+    "judged", default=(0, lambda: True)
 )
 """The thread whose system call ssid judges, and a function that tells whether the thread waits.
 

@@ -26,33 +26,24 @@ Answer = Callable[[Request], Awaitable[bytes]]
 """Returns the body of a reply, or raises OSError."""
 
 
-async def _agree(_: Request) -> bytes:
-    return b""
-
-
-async def _open_directory(_: Request) -> bytes:
-    return fuse.pack_open(0)
-
-
-async def _stat_system(_: Request) -> bytes:
-    # df hides a file system without blocks.
-    return bytes(80)
-
-
-ALIKE: Mapping[int, Answer] = {
-    Op.OPENDIR: _open_directory, Op.RELEASEDIR: _agree, Op.DESTROY: _agree, Op.STATFS: _stat_system,
-}  # fmt: skip
+ALIKE: Mapping[int, bytes] = {
+    Op.OPENDIR: fuse.pack_open(0),
+    Op.RELEASEDIR: b"",
+    Op.DESTROY: b"",
+    Op.STATFS: bytes(80),  # df hides a file system without blocks
+}
 """The answers that all of ssid's file systems share."""
 
 
 def answer_by(answers: Mapping[int, Answer]) -> Answer:
     """Return a function that answers each kind of request from `answers`, or else from ALIKE."""
-    known = {**ALIKE, **answers}
 
     async def answer(request: Request) -> bytes:
-        if request.op not in known:
-            raise OSError(errno.ENOSYS, f"FUSE request {request.op}")
-        return await known[request.op](request)
+        if request.op in answers:
+            return await answers[request.op](request)
+        if request.op in ALIKE:
+            return ALIKE[request.op]
+        raise OSError(errno.ENOSYS, f"FUSE request {request.op}")
 
     return answer
 
@@ -73,7 +64,6 @@ class Channel:
         self._on_init = on_init
         os.set_blocking(fd, False)
         self._fd = fd
-        self._answer: Answer | None = None
         self._tasks = Tasks()
         self._writes: dict[int, asyncio.Task[None]] = {}
         """The tasks of pending writes, by request number."""
@@ -87,7 +77,6 @@ class Channel:
 
     async def run(self, answer: Answer) -> None:
         """Answer by `answer` until the file system is unmounted, or until cancelled."""
-        self._answer = answer
         if self.restarted:
             # Have the kernel repeat the requests that the previous ssid left unanswered.
             try:
@@ -96,7 +85,7 @@ class Channel:
                 if error.errno != errno.EINVAL:  # unmounted meanwhile, as the first read will tell
                     raise
         loop = asyncio.get_running_loop()
-        loop.add_reader(self._fd, self._take)
+        loop.add_reader(self._fd, self._take, answer)
         try:
             await self._gone
         finally:
@@ -125,7 +114,7 @@ class Channel:
             with contextlib.suppress(FileNotFoundError):
                 os.write(self._fd, notice)
 
-    def _take(self) -> None:
+    def _take(self, answer: Answer) -> None:
         try:
             data = os.read(self._fd, fuse.BUFFER)
         except OSError as error:
@@ -148,7 +137,7 @@ class Channel:
             self._reply(fuse.pack_reply(request.unique, fuse.pack_init(request.payload)))
             self._on_init()
             return
-        task = self._tasks.spawn(self._attend(request))
+        task = self._tasks.spawn(self._attend(request, answer))
         if request.op == Op.WRITE:
             self._writes[request.unique] = task
             task.add_done_callback(lambda _: self._writes.pop(request.unique, None))
@@ -170,10 +159,9 @@ class Channel:
         if not self._gone.done():
             self._gone.set_result(None)
 
-    async def _attend(self, request: Request) -> None:
-        assert self._answer
+    async def _attend(self, request: Request, answer: Answer) -> None:
         try:
-            reply = fuse.pack_reply(request.unique, await self._answer(request))
+            reply = fuse.pack_reply(request.unique, await answer(request))
         except OSError as error:
             reply = fuse.pack_reply(request.unique, error=error.errno or errno.EIO)
         except Exception:

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import faulthandler
-import functools
 import os
 import queue
 import sys
 import threading
 import traceback
-from collections.abc import Callable
 
 from ssi.common.hostmessages import Log
 from ssi.common.logline import now_us
@@ -32,7 +30,7 @@ FRAMES = 12
 
 
 def _count_turns(
-    console: int, turns: queue.SimpleQueue[bool], turn_s: float, report: Callable[[str], None]
+    console: int, turns: queue.SimpleQueue[bool], turn_s: float, host: HostLine, log: NodeLog
 ) -> None:
     missed = 0
     while True:
@@ -45,25 +43,21 @@ def _count_turns(
         if missed == LOG_AFTER:
             frame = sys._current_frames()[threading.main_thread().ident or 0]  # noqa: SLF001
             stack = "".join(traceback.format_stack(frame, FRAMES))
-            report(f"ERROR {__name__}: the event loop has stood still for {missed * turn_s:.0f} s "
-                   f"at\n{stack}")  # fmt: skip
+            text = f"the event loop has stood still for {missed * turn_s:.0f} s at\n{stack}"
+            line = Log(now_us(), log.format_line.view, "ssid", f"ERROR {__name__}: {text}")
+            host.send_from_thread(line)
         elif missed == CONSOLE_AFTER:
             # Not dump_traceback_later: that reads frames without the GIL, and can crash a loop
             # that resumes.
             faulthandler.dump_traceback(console)
 
 
-def _send_to_host(host: HostLine, log: NodeLog, text: str) -> None:
-    host.send_from_thread(Log(now_us(), log.format_line.view, "ssid", text))
-
-
 async def watch(host: HostLine, log: NodeLog, path: str = CONSOLE, turn_s: float = TURN_S) -> None:
     """Report whenever the loop misses several turns of `turn_s`; until cancelled."""
     console = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NOCTTY | os.O_CLOEXEC)
     turns: queue.SimpleQueue[bool] = queue.SimpleQueue()
-    report = functools.partial(_send_to_host, host, log)
     thread = threading.Thread(
-        target=_count_turns, args=(console, turns, turn_s, report), daemon=True
+        target=_count_turns, args=(console, turns, turn_s, host, log), daemon=True
     )
     thread.start()
     try:

@@ -16,6 +16,7 @@ from functools import partial
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.machine import Bmc
+from ssi.node.base.waiting import wait_at_most
 
 logger = logging.getLogger(__name__)
 
@@ -41,9 +42,7 @@ async def _run(*argv: str, given: str = "", **environment: str) -> str:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # a child of sbd writes the message
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REAP_S):
-                    await process.wait()
+            await wait_at_most(REAP_S, process.wait())
     if process.returncode:
         raise SsiError(f"{argv[0]}: {' '.join(complaint.decode(errors='replace').split())}")
     return output.decode(errors="replace")
@@ -130,9 +129,7 @@ async def _poison(device: str, node: int) -> None:
     """
     wait_s, write_s = await read_timeout(device, "msgwait"), 1
     while not await is_poisoned(device, node):
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(write_s):
-                await _run("sbd", "-d", device, "message", f"node{node}", "off")
+        await wait_at_most(write_s, _run("sbd", "-d", device, "message", f"node{node}", "off"))
         write_s = min(2 * write_s, wait_s)
     await asyncio.sleep(wait_s)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import contextlib
 import dataclasses
 import logging
 import random
@@ -77,7 +76,8 @@ class Warden:
 
     async def run(self) -> None:
         """Return once ssid has left; an exception means a crash."""
-        fencing = Fencing(self._council, self._changes, self._sbd)
+        council = self._council
+        fencing = Fencing(council, self._changes, self._sbd)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(work) for work in (
                 self._listen_to_ssid(), self._listen_to_wardens(), self._watch(), self._join(),
@@ -87,11 +87,8 @@ class Warden:
                 tasks.append(group.create_task(self._lease.renew()))
                 tasks.append(group.create_task(self._watch_leases(self._lease)))
             await self._changes.wait_for(lambda: bool(self.going))
-            try:
-                async with asyncio.timeout(LEAVE_S):
-                    await self._changes.wait_for(lambda: self._council.own.phase == "left")
-            except TimeoutError:
-                raise SsiError(f"the node has not left within {LEAVE_S:.0f} s") from None
+            if not await self._changes.wait_within(LEAVE_S, lambda: council.own.phase == "left"):
+                raise SsiError(f"the node has not left within {LEAVE_S:.0f} s")
             for task in tasks:
                 task.cancel()
         if self._lease:
@@ -149,9 +146,7 @@ class Warden:
             return self._council.find_order(mirrored=self._lease is None)
 
         while self._council.own.rank is not Rank.VOTER:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(WAITING_S):
-                    await self._changes.wait_for(lambda: find_order() is not None)
+            await self._changes.wait_within(WAITING_S, lambda: find_order() is not None)
             match find_order():
                 case Order.ADMIT:
                     if self._lease:
