@@ -13,14 +13,16 @@ import contextlib
 import errno
 import os
 
+from ssi.node.base import fuse
 from ssi.node.base.processes import list_pids
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process.device import Device
-from ssi.node.userland.rootfiles import open_name
+from ssi.node.userland.rootfiles import open_name, read_name
 
 _MAGIC = b"\x7fELF"
+_ACCESS_SIZE = 8  # struct fuse_access_in
 
 
 class IsRunning(Request[bool], kind="program-runs"):
@@ -34,14 +36,16 @@ class Programs:
 
     def __init__(self, rpc: Rpc, ics: Ics, device: Device) -> None:
         self._rpc = rpc
-        device.serve_programs(self._is_run_elsewhere)
+        device.handlers[fuse.Op.ACCESS] = self._check
         ics.serve(IsRunning.answered_by(self._answer))
 
-    async def _is_run_elsewhere(self, name: str) -> bool:
-        others = self._rpc.others
-        if not others or not await asyncio.to_thread(_is_program, name):
-            return False
-        return any((await self._rpc.ask_all(others, IsRunning(name))).values())
+    async def _check(self, request: fuse.Request) -> bytes:
+        name, others = read_name(request.payload[_ACCESS_SIZE:]), self._rpc.others
+        if others and await asyncio.to_thread(_is_program, name):
+            answers = await self._rpc.ask_all(others, IsRunning(name))
+            if any(answers.values()):
+                raise OSError(errno.ETXTBSY, "another node runs the program")
+        return b""
 
     async def _answer(self, request: IsRunning, _: Call) -> bool:
         return await asyncio.to_thread(_runs, request.name)

@@ -12,6 +12,7 @@ from typing import Annotated, Generic, TypeVar
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError
+from ssi.node.base import fuse
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
@@ -60,7 +61,6 @@ class FarEnd:
 
 
 EndT = TypeVar("EndT", bound=FarEnd)
-T = TypeVar("T")
 
 
 class FarEnds(Generic[EndT]):
@@ -96,6 +96,10 @@ class FarEnds(Generic[EndT]):
     def _handle(self, end: EndT) -> int:
         return handle_of(self._kind, end.serial)
 
+    def _pack_opened(self, end: EndT, flags: int = 0) -> bytes:
+        """Return the reply to the kernel's request that has opened an end."""
+        return fuse.pack_open(self._handle(end), fuse.DIRECT_IO | flags)
+
     def _find(self, handle: int) -> EndT | None:
         return self._by_serial.get(handle & ((1 << KIND_SHIFT) - 1))
 
@@ -129,9 +133,9 @@ class FarEnds(Generic[EndT]):
     # -- opening ---------------------------------------------------------------------------------
 
     async def _insist(
-        self, number: int, homes: Homes, attempt: Callable[[], Awaitable[T | None]]
-    ) -> T:
-        """Repeat a request's attempt to open an object until a result comes; raises OSError."""
+        self, number: int, homes: Homes, attempt: Callable[[], Awaitable[bytes | None]]
+    ) -> bytes:
+        """Repeat a request's attempt to open an object until a reply comes; raises OSError."""
         self._opening[number] = 0
         try:
             while number not in self._given_up:

@@ -4,6 +4,9 @@
 The raw protocol of CUSE, a character device in user space: linux/fuse.h. The porter takes the
 kernel's requests, and passes on the requests that ssid decides. Each request has its own task, so
 a waiting request blocks no other. The porter repeats unanswered requests to the next ssid.
+
+The patched kernel also asks here about FIFOs, devices, message queues, sockets and programs of
+other nodes. The service for each kind of object decodes and answers its own requests.
 """
 
 from __future__ import annotations
@@ -27,17 +30,15 @@ from typing import Protocol
 from ssi.common.errors import SsiError
 from ssi.node.base import faults, fuse
 from ssi.node.base.fuse import DIRECT_IO, Op
+from ssi.node.base.fusechannel import Answer
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd
-from ssi.node.base.socketnames import SIZE as NAME_SIZE
-from ssi.node.base.socketnames import SocketName
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
 from ssi.node.porter.frames import MOST_IO, Kind
-from ssi.node.porter.opened import handle_of, kind_of
+from ssi.node.porter.opened import kind_of
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.launcher import Launcher
-from ssi.node.userland.rootfiles import read_name
 
 logger = logging.getLogger(__name__)
 
@@ -63,9 +64,8 @@ SERVES = f"DEVNAME={NAME}\0FIFOS={ROOT_TYPE}\0FOREIGN=1\0QUEUES=1\0".encode()
 WHOSE = 0x80085301
 """A private ioctl, for ssid alone, that returns a descriptor's handle."""
 
-HERE = -1
-"""In the place of a handle: the kernel's own pipe is to be opened."""
-
+OPENED_HERE = fuse.pack_open(0, 1 << 16)
+"""The reply to an open for which the kernel is to use its own pipe or queue."""
 
 NAMES = {Op.RENAME, Op.UNLINK, Op.RMDIR, Op.TMPFILE, Op.SYNCFS}
 """Operations on names of message queues; SYNCFS names an inode instead
@@ -73,27 +73,21 @@ NAMES = {Op.RENAME, Op.UNLINK, Op.RMDIR, Op.TMPFILE, Op.SYNCFS}
 
 
 UNRESTRICTED_IOCTL = 1
-STREAM = 1 << 4
-FIFO_HERE = 1 << 16
 RETRY = 4
 WATCHED = 1
 
 VERSION = (7, 31)
 
+OPEN = struct.Struct("=II")
+RELEASE = struct.Struct("=QIIQ")
+IOCTL = struct.Struct("=QIIQII")
+CONTROLLED = struct.Struct("=iIII")
 _HANDLE = struct.Struct("=Q")
-_OPEN = struct.Struct("=II")
-_RELEASE = struct.Struct("=QIIQ")
 _IO = struct.Struct("=QQIIQII")
-_IOCTL = struct.Struct("=QIIQII")
-_WORDS = struct.Struct("=qII")
-"""The deadline and the priority of a call on a message queue."""
-
-_CONTROLLED = struct.Struct("=iIII")
 _PLACE = struct.Struct("=QQ")
 _POLL = struct.Struct("=QQII")
 _POLLED = struct.Struct("=II")
 _INIT = struct.Struct("=IIIIIIII40x")
-_ACCESS = struct.Struct("=II")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -102,6 +96,12 @@ class Result:
 
     value: int
     data: bytes = b""
+
+    def check(self) -> Result:
+        """Return this result, or raise its error as OSError."""
+        if self.value < 0:
+            raise OSError(-self.value, os.strerror(-self.value))
+        return self
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -126,10 +126,6 @@ class _Request(fuse.Request):
     """A request that the porter has passed on, and the porter's flags for it."""
 
     about: int
-
-
-_Reply = tuple[int, bytes]
-"""A number, negative for an error, and the reply's payload."""
 
 
 class Owner(Protocol):
@@ -157,88 +153,12 @@ class Owner(Protocol):
 
 
 class Opener(Protocol):
-    """A component that opens objects of other nodes."""
+    """A component that opens and closes objects of other nodes; the porter does the other calls."""
 
-    async def cancel(self, wanted: Wanted) -> None:
+    answer: Answer
+
+    async def cancel(self, number: int) -> None:
         """Interrupt a pending request."""
-
-    async def close(self, handle: int) -> None:
-        """Close the handle after the close of its last descriptor."""
-
-
-class FifoOwner(Opener, Protocol):
-    """The component that opens FIFOs of the root (image/kernel/patches/cuse-foreign.patch)."""
-
-    async def open(self, number: int, name: str, flags: int) -> int:
-        """Return a handle, or HERE; raises OSError."""
-
-    def end_pipe(self, number: int, name: str, opens: int) -> None:
-        """Record that the kernel has freed a pipe that served `opens` opens."""
-
-
-class DeviceOwner(Opener, Protocol):
-    """The component that opens foreign devices (image/kernel/patches/cuse-foreign.patch)."""
-
-    async def open(self, wanted: Wanted, place: int, flags: int) -> tuple[int, bool]:
-        """Return a handle, and whether the device has no offsets; raises OSError."""
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class QueueAnswer:
-    """The answer to an open of a message queue: a handle and the queue's details, or HERE."""
-
-    handle: int
-    about: bytes = bytes(16)
-
-
-class QueueOwner(Opener, Protocol):
-    """The component that serves message queues that this kernel does not have."""
-
-    async def open(self, wanted: Wanted, name: bytes, flags: int) -> QueueAnswer:
-        """Open a queue; raises OSError."""
-
-    async def end_making(self, name: bytes) -> None:
-        """Record that the creation of a queue here has succeeded or failed."""
-
-    async def end_name(self, name: bytes) -> None:
-        """Record that a queue of this kernel has been removed."""
-
-    async def replicate_change(self, inode: int) -> None:
-        """Return when other nodes know the current state of a queue of this kernel."""
-
-    async def unlink(self, wanted: Wanted, name: bytes) -> None:
-        """Remove another node's queue; raises OSError."""
-
-    async def notify(self, wanted: Wanted, event: bytes | None) -> int:
-        """Have the caller notified of the next message, or (None) no longer; return the result."""
-
-    async def settle(self, number: int) -> None:
-        """Record that the kernel has the answer to a request."""
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Sought:
-    """A Unix socket that a process looks for, and that this kernel does not have."""
-
-    number: int
-    """The request's number."""
-    thread: int
-    """The calling thread."""
-    inode: int
-    file: bytes
-    """The kernel's file handle of the socket's file."""
-    kind: int
-    """SOCK_STREAM and so on."""
-    nonblock: bool
-    own: SocketName
-    """The name of the caller's own socket."""
-    interrupted: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
-    """Set when the caller has received a signal."""
-
-
-FindSocket = Callable[[Sought], Awaitable[int]]
-"""Returns the number of a local socket that stands for the sought socket; raises OSError.
-image/kernel/patches/unix-elsewhere.patch"""
 
 
 def get_descriptor(process: int, fd: int) -> int:
@@ -266,18 +186,8 @@ def duplicated_socket(pid: int, fd: int) -> Iterator[socket.socket]:
             one.detach()
 
 
-IsRunElsewhere = Callable[[str], Awaitable[bool]]
-"""Tells whether another node runs a program from a file of the root, given the name that the nodes
-have for the file. image/kernel/patches/exec-elsewhere.patch"""
-
-
-async def _describe(_: _Request) -> _Reply:
-    return 0, _INIT.pack(*VERSION, 0, UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0) + SERVES
-
-
-def _pack_opened(handle: int) -> bytes:
-    """Return the reply to the open of a FIFO or a queue, which may be HERE."""
-    return fuse.pack_open(0, FIFO_HERE) if handle == HERE else fuse.pack_open(handle, DIRECT_IO)
+async def _describe(_: _Request) -> bytes:
+    return _INIT.pack(*VERSION, 0, UNRESTRICTED_IOCTL, MOST_IO, MOST_IO, 0, 0) + SERVES
 
 
 class Device:
@@ -288,20 +198,15 @@ class Device:
         porter.on_request = self._on_frame
         porter.on_lost.append(self._lose_porter)
         self.owners: dict[Kind, Owner] = {}
-        self._openers: dict[Kind, Opener] = {}
+        self.openers: dict[Kind, Opener] = {}
         self.on_answered: list[Callable[[int], Awaitable[None]]] = []
         """Callbacks for when the kernel has a request's answer, and will not repeat the request."""
         self._reopen: Reopen | None = None
-        self._fifos: FifoOwner | None = None
-        self._foreign: DeviceOwner | None = None
-        self._find_socket: FindSocket | None = None
-        self._queues: QueueOwner | None = None
-        self._is_run_elsewhere: IsRunElsewhere | None = None
-        self._finding: dict[int, Sought] = {}
         self._fd = -1
         self._opening: dict[int, int] = {}
         """The handle for which each thread of ssid is opening the device."""
-        self._under_way: dict[int, Wanted] = {}
+        self.on_interrupt: dict[int, Callable[[], object]] = {}
+        """The callback for a signal to the caller of a pending request, by its `unique`."""
         self._polled: dict[int, set[int]] = {}
         """The kernel's poll handles that wait for events, by handle."""
         self._tasks = Tasks()
@@ -309,12 +214,13 @@ class Device:
         """Requests that the daemon before this one has left."""
         self._is_ready = False
         """All owners are known, and no request waits in `_early`."""
-        self._handlers: dict[int, Callable[[_Request], Awaitable[_Reply]]] = {
+        self.handlers: dict[int, Callable[[_Request], Awaitable[bytes]]] = {
             Op.CUSE_INIT: _describe, Op.OPEN: self._open, Op.RELEASE: self._release,
             Op.READ: self._transfer, Op.WRITE: self._transfer, Op.IOCTL: self._control,
-            Op.POLL: self._poll, Op.ACCESS: self._check_program, Op.BMAP: self._serve_socket,
-            **dict.fromkeys(NAMES, self._serve_name),
+            Op.POLL: self._poll,
+            **dict.fromkeys(NAMES, functools.partial(self._pass_on, Kind.QUEUE)),
         }  # fmt: skip
+        """By operation: a function that returns the reply's payload, or raises OSError."""
 
     async def start(self, launcher: Launcher, reopen: Reopen) -> None:
         """Create the device, or take over the previous ssid's; all owners must be registered."""
@@ -342,27 +248,6 @@ class Device:
             os.close(self._fd)
             self._fd = -1
             self.porter.give_channel(-1)
-
-    def serve_fifos(self, owner: FifoOwner) -> None:
-        """Have `owner` asked about the FIFOs of the root."""
-        self._fifos = self._openers[Kind.FIFO] = owner
-
-    def serve_foreign(self, owner: DeviceOwner) -> None:
-        """Have `owner` serve the devices of other nodes."""
-        self._foreign = self._openers[Kind.DEVICE] = owner
-
-    def serve_queues(self, owner: QueueOwner) -> None:
-        """Have `owner` asked about message queues of other nodes."""
-        self._queues = self._openers[Kind.QUEUE] = owner
-        self.on_answered.append(owner.settle)
-
-    def serve_sockets(self, find: FindSocket) -> None:
-        """Have `find` asked for Unix sockets of the root that this kernel does not have."""
-        self._find_socket = find
-
-    def serve_programs(self, is_run_elsewhere: IsRunElsewhere) -> None:
-        """Have `is_run_elsewhere` asked about files that are opened for writing."""
-        self._is_run_elsewhere = is_run_elsewhere
 
     def _wake_all(self) -> None:
         """Wake the processes whose events the previous ssid watched for, so they poll again."""
@@ -407,127 +292,69 @@ class Device:
     def _take(self, packet: bytes, about: int) -> None:
         _, op, unique, node, uid, _, thread, _, _ = fuse.HEAD.unpack_from(packet)
         request = _Request(unique, op, node, uid, thread, packet[fuse.HEAD.size :], about)
-        if op == Op.INTERRUPT:
-            self._interrupt(request.interrupted)
-        else:
+        if op != Op.INTERRUPT:
             self._tasks.start(self._attend(request))
+        elif interrupt := self.on_interrupt.get(request.interrupted):
+            interrupt()
 
     def _lose_porter(self) -> None:
         """Drop the pending requests: the kernel repeats them to the next porter."""
         self._early.clear()
         self._tasks.cancel()
 
-    def _interrupt(self, unique: int) -> None:
-        if sought := self._finding.get(unique):
-            sought.interrupted.set()
-        if wanted := self._under_way.get(unique):
-            kind = kind_of(wanted.handle)
-            self._tasks.spawn((self._openers.get(kind) or self.owners[kind]).cancel(wanted))
-
     async def _attend(self, request: _Request) -> None:
-        handler, unique = self._handlers.get(request.op), request.unique
+        handler, unique = self.handlers.get(request.op), request.unique
         try:
-            value, data = await handler(request) if handler else (-errno.ENOSYS, b"")
+            payload, code = (await handler(request), 0) if handler else (b"", errno.ENOSYS)
         except OSError as error:
-            value, data = -(error.errno or errno.EIO), b""
+            payload, code = b"", error.errno or errno.EIO
         except Exception:
             logger.exception("%s: operation %d", PATH, request.op)
-            value, data = -errno.EIO, b""
+            payload, code = b"", errno.EIO
         finally:
-            self._under_way.pop(unique, None)
+            self.on_interrupt.pop(unique, None)
         # The kernel restarts a read or write that a signal interrupted, or returns EINTR.
-        if value == -errno.EINTR:
-            value = -fuse.ERESTARTSYS
-        self.porter.reply(
-            unique, fuse.pack_reply(unique, b"" if value < 0 else data, max(0, -value))
-        )
+        if code == errno.EINTR:
+            code = fuse.ERESTARTSYS
+        self.porter.reply(unique, fuse.pack_reply(unique, payload, code))
         for tell in self.on_answered:
             await tell(request.number)
 
     def _want(self, request: _Request, handle: int, flags: int = 0, about: int = 0) -> Wanted:
         """Return a request as its owner sees it; from now on an interrupt reaches the owner."""
         wanted = Wanted(request.number, handle, request.pid, bool(flags & os.O_NONBLOCK), about)
-        self._under_way[request.unique] = wanted
+        owner = self._owner_of(handle)
+        self.on_interrupt[request.unique] = lambda: self._tasks.spawn(owner.cancel(wanted))
         return wanted
 
-    async def _open(self, request: _Request) -> _Reply:
+    async def _pass_on(self, kind: Kind, request: _Request) -> bytes:
+        """Have an opener answer a request, and get the request's interrupt."""
+        opener = self.openers[kind]
+        self.on_interrupt[request.unique] = lambda: self._tasks.spawn(opener.cancel(request.number))
+        return await opener.answer(request)
+
+    async def _open(self, request: _Request) -> bytes:
         if request.node:
-            is_device = len(request.payload) == _OPEN.size
-            return await (self._open_foreign if is_device else self._open_fifo)(request)
+            is_device = len(request.payload) == OPEN.size
+            return await self._pass_on(Kind.DEVICE if is_device else Kind.FIFO, request)
         handle = self._opening.get(request.pid)
         if handle is not None:
             faults.hit("device-opening")
         if handle is None and self._reopen:
             handle = await self._reopen(request.pid)
         if handle is None:
-            return -errno.ENXIO, b""
-        return 0, fuse.pack_open(handle, DIRECT_IO)
+            raise OSError(errno.ENXIO, "the name stands for no descriptor")
+        return fuse.pack_open(handle, DIRECT_IO)
 
-    async def _open_fifo(self, request: _Request) -> _Reply:
-        assert self._fifos
-        flags, _ = _OPEN.unpack_from(request.payload)
-        self._want(request, handle_of(Kind.FIFO, 0), flags)
-        name = read_name(request.payload[_OPEN.size :])
-        return 0, _pack_opened(await self._fifos.open(request.number, name, flags))
-
-    async def _open_foreign(self, request: _Request) -> _Reply:
-        assert self._foreign
-        flags, _ = _OPEN.unpack_from(request.payload)
-        wanted = self._want(request, handle_of(Kind.DEVICE, 0), flags)
-        handle, streams = await self._foreign.open(wanted, request.node, flags)
-        return 0, fuse.pack_open(handle, DIRECT_IO | (STREAM if streams else 0))
-
-    async def _release(self, request: _Request) -> _Reply:
-        handle, opens, _, _ = _RELEASE.unpack_from(request.payload)
-        if request.node and not handle:
-            assert self._fifos
-            self._fifos.end_pipe(request.number, read_name(request.payload[_RELEASE.size :]), opens)
-            return 0, b""
+    async def _release(self, request: _Request) -> bytes:
+        handle, _, _, _ = RELEASE.unpack_from(request.payload)
         self._forget_polled(handle)
         if (kind := kind_of(handle)) in {Kind.QUEUE, Kind.DEVICE}:
-            await self._openers[kind].close(handle)
-        elif request.node:
-            await self._openers[Kind.FIFO].close(handle)
-        else:
-            self.owners[kind].release(handle)
-        return 0, b""
-
-    async def _serve_name(self, request: _Request) -> _Reply:
-        assert self._queues
-        wanted = self._want(request, handle_of(Kind.QUEUE, 0))
-        name = request.payload.removesuffix(b"\0")
-        match request.op:
-            case Op.TMPFILE:
-                flags, _ = _OPEN.unpack_from(request.payload)
-                answer = await self._queues.open(wanted, name[_OPEN.size :], flags)
-                return 0, _pack_opened(answer.handle) + answer.about
-            case Op.RENAME:
-                await self._queues.end_making(name)
-            case Op.RMDIR:
-                await self._queues.end_name(name)
-            case Op.SYNCFS:
-                await self._queues.replicate_change(*_HANDLE.unpack(request.payload))
-            case _:
-                await self._queues.unlink(wanted, name)
-        return 0, b""
-
-    async def _check_program(self, request: _Request) -> _Reply:
-        name = read_name(request.payload[_ACCESS.size :])
-        busy = self._is_run_elsewhere and await self._is_run_elsewhere(name)
-        return -errno.ETXTBSY if busy else 0, b""
-
-    async def _serve_socket(self, request: _Request) -> _Reply:
-        assert self._find_socket
-        payload = request.payload
-        flags, kind = _OPEN.unpack_from(payload)
-        file, own = payload[_OPEN.size : -NAME_SIZE], SocketName.unpack(payload[-NAME_SIZE:])
-        nonblock = bool(flags & os.O_NONBLOCK)
-        sought = Sought(request.number, request.pid, request.node, file, kind, nonblock, own)
-        self._finding[request.unique] = sought
-        try:
-            return 0, fuse.pack_open(await self._find_socket(sought))
-        finally:
-            del self._finding[request.unique]
+            return await self._pass_on(kind, request)
+        if request.node:
+            return await self._pass_on(Kind.FIFO, request)
+        self.owners[kind].release(handle)
+        return b""
 
     def _remember_polled(self, handle: int, kernel_handle: int) -> None:
         if kernel_handle not in (polled := self._polled.setdefault(handle, set())):
@@ -541,16 +368,15 @@ class Device:
     def _owner_of(self, handle: int) -> Owner:
         return self.owners[kind_of(handle)]
 
-    async def _transfer(self, request: _Request) -> _Reply:
+    async def _transfer(self, request: _Request) -> bytes:
         handle, _, size, _, _, flags, _ = _IO.unpack_from(request.payload)
         wanted, owner = self._want(request, handle, flags, request.about), self._owner_of(handle)
         if request.op == Op.READ:
-            result = await owner.read(wanted, size)
-            return result.value, result.data
+            return (await owner.read(wanted, size)).check().data
         result = await owner.write(wanted, request.payload[_IO.size : _IO.size + size])
-        return result.value, fuse.pack_written(max(0, result.value))
+        return fuse.pack_written(result.check().value)
 
-    async def _poll(self, request: _Request) -> _Reply:
+    async def _poll(self, request: _Request) -> bytes:
         handle, kernel_handle, flags, events = _POLL.unpack_from(request.payload)
         wanted = self._want(request, handle, os.O_NONBLOCK)
         notify = None
@@ -558,26 +384,23 @@ class Device:
             self._remember_polled(handle, kernel_handle)
             notify = functools.partial(self._notify, kernel_handle)
         result = await self._owner_of(handle).poll(wanted, events, notify)
-        return result.value, _POLLED.pack(max(0, result.value), 0)
+        return _POLLED.pack(result.check().value, 0)
 
-    async def _control(self, request: _Request) -> _Reply:
-        handle, _, command, argument, given, returned = _IOCTL.unpack_from(request.payload)
-        data = request.payload[_IOCTL.size : _IOCTL.size + given]
+    async def _control(self, request: _Request) -> bytes:
+        handle, _, command, argument, given, returned = IOCTL.unpack_from(request.payload)
+        data = request.payload[IOCTL.size : IOCTL.size + given]
         if kind_of(handle) is Kind.QUEUE:
-            assert self._queues
-            event = data[_WORDS.size :] if argument else None
-            value = await self._queues.notify(self._want(request, handle), event)
-            return min(0, value), _CONTROLLED.pack(0, 0, 0, 0)
+            return await self._pass_on(Kind.QUEUE, request)
         if command == WHOSE and Path(f"/proc/self/task/{request.pid}").exists():
             return self._return_handle(handle, argument, returned)
         wanted = self._want(request, handle)
         result = await self._owner_of(handle).control(wanted, command, argument, data, returned)
-        return result.value, _CONTROLLED.pack(result.value, 0, 0, 0) + result.data[:returned]
+        return CONTROLLED.pack(result.check().value, 0, 0, 0) + result.data[:returned]
 
-    def _return_handle(self, handle: int, argument: int, returned: int) -> _Reply:
+    def _return_handle(self, handle: int, argument: int, returned: int) -> bytes:
         if returned != _HANDLE.size:
-            return 0, _CONTROLLED.pack(0, RETRY, 0, 1) + _PLACE.pack(argument, _HANDLE.size)
-        return 0, _CONTROLLED.pack(0, 0, 0, 0) + _HANDLE.pack(handle)
+            return CONTROLLED.pack(0, RETRY, 0, 1) + _PLACE.pack(argument, _HANDLE.size)
+        return CONTROLLED.pack(0, 0, 0, 0) + _HANDLE.pack(handle)
 
     def _notify(self, kernel_handle: int) -> None:
         """Announce events to the kernel, which then polls for them."""

@@ -9,15 +9,19 @@ import errno
 import os
 
 from ssi.node.base.caller import read_caller
+from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fusechannel import answer_by
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.devfs import streams
 from ssi.node.objects.devfs.inodes import Inodes
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
-from ssi.node.process.device import Wanted
+from ssi.node.process.device import OPEN, RELEASE
 
 FLAGS = os.O_ACCMODE | os.O_NONBLOCK | os.O_SYNC | os.O_DSYNC
+STREAM = 1 << 4
+"""A flag of the reply to an open: the device has no offsets."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -28,48 +32,52 @@ class End(FarEnd):
 
 
 class Ends(FarEnds[End]):
-    """The foreign devices that this node has open."""
+    """The foreign devices that this node has open (image/kernel/patches/cuse-foreign.patch)."""
 
     def __init__(self, inodes: Inodes, porter: Porter, rpc: Rpc) -> None:
         super().__init__(Kind.DEVICE, End, porter, rpc)
         self._inodes = inodes
+        self.answer = answer_by({Op.OPEN: self._open, Op.RELEASE: self._release})
 
-    async def open(self, wanted: Wanted, place: int, flags: int) -> tuple[int, bool]:
-        """Return a handle, and whether the device has no offsets; raises OSError."""
-        if end := self._find_opened(wanted.number):
-            return self._handle(end), end.streams
+    async def _open(self, request: Request) -> bytes:
+        end = self._find_opened(request.number) or await self._open_there(request)
+        return self._pack_opened(end, STREAM if end.streams else 0)
+
+    async def _open_there(self, request: Request) -> End:
+        flags, _ = OPEN.unpack_from(request.payload)
         # The kernel may still know the name of a device whose node is gone.
         lost = errno.ENOENT
         call = Frame(Type.CALL, Kind.DEVICE, Operation.OPEN, Flag.KEPT)
-        if streams.is_stream(place):
-            streams.check_opener(wanted.thread)
+        if streams.is_stream(request.node):
+            streams.check_opener(request.pid)
             lost = errno.EIO
-            node, stream = streams.find_stream(place)
+            node, stream = streams.find_stream(request.node)
             call = dataclasses.replace(call, result=stream)
         else:
-            node, path = self._inodes.find(place)
-            caller = await asyncio.to_thread(read_caller, wanted.thread)
+            node, path = self._inodes.find(request.node)
+            caller = await asyncio.to_thread(read_caller, request.pid)
             data = caller.pack() + path.encode(errors="surrogateescape")
             call = dataclasses.replace(call, value=flags & FLAGS, data=data)
         home = self._porter.home(node)
-        self._opening[wanted.number] = home.owner
+        self._opening[request.number] = home.owner
         try:
-            opened = await self._porter.ask(home.owner, call, wanted.number)
+            opened = await self._porter.ask(home.owner, call, request.number)
         finally:
-            del self._opening[wanted.number]
+            del self._opening[request.number]
         if opened.result < 0:
             error = -opened.result if self._rpc.is_alive(node) else lost
             raise OSError(error, os.strerror(error))
-        end = self._add(wanted.number, home, opened.result, bool(opened.value))
-        return self._handle(end), end.streams
+        return self._add(request.number, home, opened.result, bool(opened.value))
 
-    async def cancel(self, wanted: Wanted) -> None:
+    async def cancel(self, number: int) -> None:
         """Cancel a pending open."""
-        if owner := self._opening.get(wanted.number):
-            self._porter.cancel_there(owner, Kind.DEVICE, wanted.number)
+        if owner := self._opening.get(number):
+            self._porter.cancel_there(owner, Kind.DEVICE, number)
 
-    async def close(self, handle: int) -> None:
+    async def _release(self, request: Request) -> bytes:
         """Close the device after its last descriptor, and wait for the close."""
+        handle, _, _, _ = RELEASE.unpack_from(request.payload)
         if end := self._find(handle):
             await self._porter.close(end.home.owner, Kind.DEVICE, end.end)
             self._forget(end)
+        return b""

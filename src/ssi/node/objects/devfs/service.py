@@ -13,6 +13,7 @@ from ssi.node.objects.devfs.inodes import Inodes
 from ssi.node.objects.devfs.own import Own, StatDevice
 from ssi.node.objects.devfs.tree import Tree
 from ssi.node.objects.mount import DEVICES, open_channel
+from ssi.node.porter.frames import Kind
 from ssi.node.process.device import Device
 from ssi.node.userland.launcher import Launcher
 
@@ -28,7 +29,7 @@ class Devices:
         inodes = Inodes()
         self._tree = Tree(inodes, rpc, ics, self._find_root)
         self._shown = shown
-        device.serve_foreign(Ends(inodes, device.porter, rpc))
+        device.openers[Kind.DEVICE] = Ends(inodes, device.porter, rpc)
         ics.serve(StatDevice.answered_by(Own(self._find_root).answer))
 
     def _find_root(self) -> Path:

@@ -9,6 +9,8 @@ import dataclasses
 import errno
 
 from ssi.common.errors import SsiError
+from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fusechannel import answer_by
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
@@ -20,7 +22,8 @@ from ssi.node.objects.fifo.messages import AttachEnds, CancelOpen, ListEnds, Ope
 from ssi.node.porter.frames import Kind, RouteFlag
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
-from ssi.node.process.device import HERE, Wanted
+from ssi.node.process.device import OPEN, OPENED_HERE, RELEASE
+from ssi.node.userland.rootfiles import read_name
 
 LATE_S = 5.0
 """The lowest member claims a dead node's pipe that no node has claimed within this time."""
@@ -36,56 +39,61 @@ class End(FarEnd):
 
 
 class Ends(FarEnds[End]):
-    """This node's ends of foreign FIFOs."""
+    """This node's ends of foreign FIFOs (image/kernel/patches/cuse-foreign.patch)."""
 
     def __init__(self, homes: Homes, porter: Porter, rpc: Rpc, ics: Ics) -> None:
         super().__init__(Kind.FIFO, End, porter, rpc, RouteFlag.MOVES)
         self._homes = homes
         self._tasks = Tasks()
+        self.answer = answer_by({Op.OPEN: self._open, Op.RELEASE: self._release})
         ics.serve(
             ListEnds.answered_by(self._answer_ends), AttachEnds.answered_by(self._answer_attached)
         )
 
     # -- opening and closing ---------------------------------------------------------------------
 
-    async def open(self, number: int, name: str, flags: int) -> int:
-        """Return a handle, or HERE if the kernel's own pipe is to be opened; raises OSError."""
+    async def _open(self, request: Request) -> bytes:
+        flags, _ = OPEN.unpack_from(request.payload)
+        number, name = request.number, read_name(request.payload[OPEN.size :])
         if end := self._find_opened(number):
-            return self._handle(end)
+            return self._pack_opened(end)
         return await self._insist(number, self._homes, lambda: self._try_open(number, name, flags))
 
-    async def _try_open(self, number: int, name: str, flags: int) -> int | None:
-        """Return the handle, or HERE; None if the caller should retry."""
+    async def _try_open(self, number: int, name: str, flags: int) -> bytes | None:
+        """Return the reply; None if the caller should retry."""
         home = await self._homes.claim(name, errno.ENFILE)
         if home == self._homes.own and self._homes.stays_here(name):
             self._homes.enter(name, number)
-            return HERE
+            return OPENED_HERE
         if home is None or home == self._homes.own:
             return None
         if (opened := await self._ask(number, home.node, OpenFifo(number, name, flags))) is None:
             return None
         home = Home(home.node, opened.boot)
-        return self._handle(self._add(number, home, opened.result, name, flags))
+        return self._pack_opened(self._add(number, home, opened.result, name, flags))
 
-    async def cancel(self, wanted: Wanted) -> None:
+    async def cancel(self, number: int) -> None:
         """Cancel a pending open."""
-        if (node := self._opening.get(wanted.number)) is None:
+        if (node := self._opening.get(number)) is None:
             return
-        self._given_up.add(wanted.number)
+        self._given_up.add(number)
         if node:
             with contextlib.suppress(SsiError):
-                await self._rpc.ask(node, CancelOpen(wanted.number))
+                await self._rpc.ask(node, CancelOpen(number))
 
-    async def close(self, handle: int) -> None:
-        """Close the end after its last descriptor, and wait for the close."""
-        if end := self._find(handle):
+    async def _release(self, request: Request) -> bytes:
+        """Close an end after its last descriptor, and wait for the close.
+
+        Without a handle, the kernel has freed its own pipe, which served `opens` opens.
+        """
+        handle, opens, _, _ = RELEASE.unpack_from(request.payload)
+        if not handle:
+            self._homes.leave(read_name(request.payload[RELEASE.size :]), request.number, opens)
+        elif end := self._find(handle):
             end.closing = True
             await self._porter.close(end.home.owner, Kind.FIFO, end.end)
             self._forget(end)
-
-    def end_pipe(self, number: int, name: str, opens: int) -> None:
-        """Record that the kernel's own pipe is gone, which served `opens` opens."""
-        self._homes.leave(name, number, opens)
+        return b""
 
     # -- after the death of a home ---------------------------------------------------------------
 

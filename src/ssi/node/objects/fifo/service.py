@@ -10,6 +10,7 @@ from ssi.node.cluster.state.state import State
 from ssi.node.objects.fifo.ends import Ends
 from ssi.node.objects.fifo.homes import Homes
 from ssi.node.objects.fifo.pipes import Pipes
+from ssi.node.porter.frames import Kind
 from ssi.node.porter.porter import Porter
 from ssi.node.process.device import Device
 
@@ -24,7 +25,7 @@ class Fifos:
         self._porter = porter
         self._ends = Ends(self._homes, porter, rpc, ics)
         self._pipes = Pipes(self._homes, porter, rpc, ics)
-        device.serve_fifos(self._ends)
+        device.openers[Kind.FIFO] = self._ends
 
     async def run(self) -> None:
         """Take part from now on."""

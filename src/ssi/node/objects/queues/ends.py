@@ -10,8 +10,11 @@ from __future__ import annotations
 import dataclasses
 import errno
 import os
+import struct
 
 from ssi.node.base.caller import read_caller
+from ssi.node.base.fuse import Op, Request
+from ssi.node.base.fusechannel import answer_by
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
@@ -21,10 +24,14 @@ from ssi.node.objects.queues.own import OpenQueue, Own
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, RouteFlag, Type
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter
-from ssi.node.process.device import HERE, QueueAnswer, Wanted
+from ssi.node.process.device import CONTROLLED, IOCTL, OPEN, OPENED_HERE, RELEASE
 
 AWAIT = 1 << 58
 """Set in the number of a request's follow-up call."""
+
+_NO_ATTRIBUTES = bytes(16)
+_WORDS = struct.Struct("=qII")
+"""The deadline and the priority of a call on a message queue."""
 
 
 @dataclasses.dataclass(slots=True, eq=False)
@@ -47,6 +54,10 @@ class Ends(FarEnds[End]):
         self._asked: dict[int, int] = {}
         """Nodes that the porter has asked for a request: their porters remember the answer."""
         self._tasks = Tasks()
+        self.answer = answer_by({
+            Op.TMPFILE: self._open, Op.RELEASE: self._release, Op.IOCTL: self._notify,
+            **dict.fromkeys((Op.RENAME, Op.RMDIR, Op.SYNCFS, Op.UNLINK), self._serve_name),
+        })  # fmt: skip
 
     def take_over(self) -> None:
         """Resume the notifications that were pending under the previous ssid."""
@@ -86,16 +97,18 @@ class Ends(FarEnds[End]):
 
     # -- names -----------------------------------------------------------------------------------
 
-    async def open(self, wanted: Wanted, name: bytes, flags: int) -> QueueAnswer:
-        """Return a handle, or HERE if the kernel is to find or make the queue; raises OSError."""
-        if end := self._find_opened(wanted.number):
-            return QueueAnswer(self._handle(end), end.about)
+    async def _open(self, request: Request) -> bytes:
+        """Open a foreign queue, or have the kernel find or make the queue."""
+        if end := self._find_opened(request.number):
+            return self._pack_opened(end) + end.about
+        flags, _ = OPEN.unpack_from(request.payload)
+        name = queue_name(request.payload[OPEN.size :].removesuffix(b"\0"))
         return await self._insist(
-            wanted.number, self._homes, lambda: self._try_open(wanted, queue_name(name), flags)
+            request.number, self._homes, lambda: self._try_open(request, name, flags)
         )
 
-    async def _try_open(self, wanted: Wanted, name: str, flags: int) -> QueueAnswer | None:
-        """Return the answer; None if the caller should retry."""
+    async def _try_open(self, request: Request, name: str, flags: int) -> bytes | None:
+        """Return the reply; None if the caller should retry."""
         makes = bool(flags & os.O_CREAT)
         home = self._homes.find(name)
         if home is None and makes:
@@ -105,24 +118,33 @@ class Ends(FarEnds[End]):
         if home is None or home == self._homes.own:
             if makes:
                 self._homes.let_make(name)
-            return QueueAnswer(HERE)
-        request = OpenQueue(wanted.number, name, flags, read_caller(wanted.thread))
-        if (opened := await self._ask(wanted.number, home.node, request)) is None:
+            return OPENED_HERE + _NO_ATTRIBUTES
+        question = OpenQueue(request.number, name, flags, read_caller(request.pid))
+        if (opened := await self._ask(request.number, home.node, question)) is None:
             return None
         home = Home(home.node, opened.boot)
         # A node that uses a queue keeps a snapshot.
         fetch = Frame(Type.CALL, Kind.QUEUE, Operation.LOOK, Flag.FORGOTTEN, end=opened.result)
         if (await self._porter.ask(home.owner, fetch)).result < 0:
             return None
-        end = self._add(wanted.number, home, opened.result, opened.about)
-        return QueueAnswer(self._handle(end), end.about)
+        end = self._add(request.number, home, opened.result, opened.about)
+        return self._pack_opened(end) + end.about
 
-    async def unlink(self, wanted: Wanted, name: bytes) -> None:
-        """Remove a name that this kernel does not have; raises OSError."""
+    async def _serve_name(self, request: Request) -> bytes:
+        name = request.payload.removesuffix(b"\0")
         known = queue_name(name)
-        if self._homes.is_here(known) and not self._homes.exists(known):
-            raise FileNotFoundError(errno.ENOENT, "no such queue")
-        await self._unlink(wanted.number, wanted.thread, name)
+        match request.op:
+            case Op.RENAME:  # a process that `_open` let create a queue has finished its attempt
+                await self._homes.end_making(known)
+            case Op.RMDIR:  # the kernel has removed a queue of its own
+                await self._homes.release_if_gone(known)
+            case Op.SYNCFS:  # a process has changed the local queue with this inode
+                await self._own.replicate_change(*struct.unpack("=Q", request.payload))
+            case Op.UNLINK:  # a process removes a name that this kernel does not have
+                if self._homes.is_here(known) and not self._homes.exists(known):
+                    raise FileNotFoundError(errno.ENOENT, "no such queue")
+                await self._unlink(request.number, request.pid, name)
+        return b""
 
     async def remove(self, number: int, thread: int, name: bytes) -> None:
         """Remove a name, wherever the queue is; raises OSError."""
@@ -147,31 +169,21 @@ class Ends(FarEnds[End]):
         if not asked:
             raise FileNotFoundError(errno.ENOENT, "no such queue")
 
-    async def end_making(self, name: bytes) -> None:
-        """Record that a process which `open` let create a queue has finished its attempt."""
-        await self._homes.end_making(queue_name(name))
-
-    async def end_name(self, name: bytes) -> None:
-        """Release a name that this kernel has removed; return when all nodes know."""
-        await self._homes.release_if_gone(queue_name(name))
-
-    async def replicate_change(self, inode: int) -> None:
-        """Return when another node has a current snapshot of a local queue."""
-        await self._own.replicate_change(inode)
-
-    async def close(self, handle: int) -> None:
+    async def _release(self, request: Request) -> bytes:
         """Close the end after its last descriptor, and wait for the close."""
+        handle, _, _, _ = RELEASE.unpack_from(request.payload)
         if end := self._find(handle):
             await self._do(end, end.number | AWAIT, Operation.CLOSE)
             await self.settle(end.number | AWAIT)
             self._forget(end)
+        return b""
 
-    async def cancel(self, wanted: Wanted) -> None:
+    async def cancel(self, number: int) -> None:
         """Cancel a pending request."""
-        if wanted.number in self._opening:
-            self._given_up.add(wanted.number)
-        elif owner := self._asked.get(wanted.number):
-            self._porter.cancel_there(owner, Kind.QUEUE, wanted.number)
+        if number in self._opening:
+            self._given_up.add(number)
+        elif owner := self._asked.get(number):
+            self._porter.cancel_there(owner, Kind.QUEUE, number)
 
     async def settle(self, number: int) -> None:
         """Let the home forget a request's answer, which the kernel has received."""
@@ -180,18 +192,22 @@ class Ends(FarEnds[End]):
 
     # -- being notified --------------------------------------------------------------------------
 
-    async def notify(self, wanted: Wanted, event: bytes | None) -> int:
-        """Have the caller notified of the next message, or (None) no longer; return the result."""
-        end = self._find(wanted.handle)
+    async def _notify(self, request: Request) -> bytes:
+        """Have the caller notified of the next message, or no longer if the call has no event."""
+        handle, _, _, argument, given, _ = IOCTL.unpack_from(request.payload)
+        event = request.payload[IOCTL.size + _WORDS.size : IOCTL.size + given] if argument else None
+        end = self._find(handle)
         if end is None:
-            return -errno.EIO
-        note = read_note(event, wanted.thread, wanted.number | AWAIT) if event else None
-        result = await self._do(end, wanted.number, Operation.NOTIFY, int(note is not None))
+            raise OSError(errno.EIO, "the queue is not open")
+        note = read_note(event, request.pid, request.number | AWAIT) if event else None
+        result = await self._do(end, request.number, Operation.NOTIFY, int(note is not None))
+        if result < 0:
+            raise OSError(-result, os.strerror(-result))
         if note and result == 0 and end.note != note:
             end.note = note
             self._save(end)
             self._tasks.spawn(self._await_note(end, note))
-        return result
+        return CONTROLLED.pack(0, 0, 0, 0)
 
     async def _await_note(self, end: End, note: Note) -> None:
         comes = await self._do(end, note.number, Operation.AWAIT) == 1

@@ -39,7 +39,8 @@ class Queues:
         taking.makers.append(self._own.take)
         self._ends = Ends(self._homes, self._own, porter, rpc)
         self._tree = Tree(self._homes, self._ends, rpc)
-        device.serve_queues(self._ends)
+        device.openers[Kind.QUEUE] = self._ends
+        device.on_answered.append(self._ends.settle)
 
     async def run(self) -> None:
         """Take part, once the root is mounted, until cancelled."""

@@ -21,12 +21,13 @@ from typing import Annotated
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.wire import Errno
-from ssi.node.base import faults
+from ssi.node.base import faults, fuse
 from ssi.node.base.caller import read_caller
 from ssi.node.base.peer import Peer
 from ssi.node.base.pids import any_pid
 from ssi.node.base.processes import is_ending
 from ssi.node.base.socketnames import MAX_INODE, SocketName
+from ssi.node.base.socketnames import SIZE as NAME_SIZE
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics import landing
@@ -38,7 +39,7 @@ from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.unix.bound import LISTENS, find_bound
 from ssi.node.objects.unix.links import Links, LinkSpec, Role
 from ssi.node.porter.porter import Porter
-from ssi.node.process.device import Device, Sought
+from ssi.node.process.device import OPEN, Device
 
 logger = logging.getLogger(__name__)
 
@@ -75,6 +76,26 @@ class Connected(wire.Record):
     landing: Address
 
 
+@dataclasses.dataclass(frozen=True, slots=True)
+class Sought:
+    """A Unix socket that a process looks for, and that this kernel does not have."""
+
+    number: int
+    """The request's number."""
+    thread: int
+    """The calling thread."""
+    inode: int
+    file: bytes
+    """The kernel's file handle of the socket's file."""
+    kind: int
+    """SOCK_STREAM and so on."""
+    nonblock: bool
+    own: SocketName
+    """The name of the caller's own socket."""
+    interrupted: asyncio.Event = dataclasses.field(default_factory=asyncio.Event)
+    """Set when the caller has received a signal."""
+
+
 class UnixSockets:
     """This node's service for Unix sockets on the root."""
 
@@ -84,11 +105,12 @@ class UnixSockets:
         self._cluster = cluster
         self._ics = ics
         self._rpc = rpc
+        self._device = device
         self._links = Links(porter)
         self._links.on_gone = self._forget
         self._sending: dict[tuple[bytes, Peer, SocketName], tuple[int, int]] = {}
         """The id and number of each datagram proxy socket, by file, sender and sender's name."""
-        device.serve_sockets(self._find)
+        device.handlers[fuse.Op.BMAP] = self._serve
         ics.serve(
             FindSocket.answered_by(self._answer_find),
             ConnectSocket.answered_by(self._answer_connect),
@@ -102,6 +124,16 @@ class UnixSockets:
         return Home(node, view.boot_of(node)).owner
 
     # -- for clients of this node ----------------------------------------------------------------
+
+    async def _serve(self, request: fuse.Request) -> bytes:
+        """Answer the kernel's request (image/kernel/patches/unix-elsewhere.patch)."""
+        payload = request.payload
+        flags, kind = OPEN.unpack_from(payload)
+        file, own = payload[OPEN.size : -NAME_SIZE], SocketName.unpack(payload[-NAME_SIZE:])
+        nonblock = bool(flags & os.O_NONBLOCK)
+        sought = Sought(request.number, request.pid, request.node, file, kind, nonblock, own)
+        self._device.on_interrupt[request.unique] = sought.interrupted.set
+        return fuse.pack_open(await self._find(sought))
 
     async def _find(self, sought: Sought) -> int:
         """Return the number of the local proxy for a foreign socket; raises OSError.
