@@ -3,17 +3,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import ctypes
 import dataclasses
 import logging
 import os
-import threading
 
 from ssi.common.errors import SsiError
 from ssi.node.base import features
 from ssi.node.base.fusechannel import Channel
+from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.waiting import by_own_thread
 from ssi.node.userland.launcher import Launcher
 from ssi.node.userland.root import USERLAND
 
@@ -65,40 +65,23 @@ async def open_channel(launcher: Launcher, mount: Mount) -> Channel | None:
     fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
     launcher.keep(mount.key, fd)
     try:
-        await _mount_by_thread(mount, fd)
-    except SsiError as error:
+        await by_own_thread(lambda: _mount(mount, fd))
+    except (SsiError, OSError) as error:
         logger.error("%s stays this node's own: %s", mount.path, error)
         return None
     # Before the answer to INIT a later ssid could not take over: the kernel repeats no request.
     return Channel(fd, mount.path, on_init=lambda: launcher.keep(sign, fd))
 
 
-async def _mount_by_thread(mount: Mount, fd: int) -> None:
-    """Mount the file system in a new thread, which enters the userland and ends there."""
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[None] = loop.create_future()
-
-    def run() -> None:
-        try:
-            _mount(mount, fd)
-        except (SsiError, OSError) as error:
-            loop.call_soon_threadsafe(done.set_exception, SsiError(str(error)))
-        else:
-            loop.call_soon_threadsafe(done.set_result, None)
-
-    threading.Thread(target=run, name="mount", daemon=True).start()
-    await done
-
-
 def _mount(mount: Mount, fd: int) -> None:
-    libc = ctypes.CDLL(None, use_errno=True)
+    """Mount the file system. The calling thread enters the userland, and must end there."""
     path, behind = mount.path.encode(), mount.behind.encode()
     # Namespace, root and working directory are the whole process's unless they are unshared.
-    _check(libc.unshare(CLONE_FS), "unshare")
+    _check(LIBC.unshare(CLONE_FS), "unshare")
     with closing_fd(os.open(USERLAND, os.O_RDONLY | os.O_CLOEXEC)) as userland:
-        _check(libc.setns(userland, CLONE_NEWNS), "entering the userland")
+        _check(LIBC.setns(userland, CLONE_NEWNS), "entering the userland")
     # Remove the mounts that an earlier ssid did not give to the launcher before being killed.
-    while libc.umount2(path, MNT_DETACH) == 0:
+    while LIBC.umount2(path, MNT_DETACH) == 0:
         pass
     options = (
         f"fd={fd},rootmode={mount.mode:o},user_id=0,group_id=0,allow_other,default_permissions"
@@ -106,10 +89,10 @@ def _mount(mount: Mount, fd: int) -> None:
     if features.MOUNTS:
         options += f",elsewhere={mount.behind}"
     try:
-        failed = libc.mount(mount.key.encode(), path, b"fuse", mount.flags, options.encode())
+        failed = LIBC.mount(mount.key.encode(), path, b"fuse", mount.flags, options.encode())
         _check(failed, f"mounting {mount.path}")
     except SsiError:
-        libc.mount(behind, path, None, MS_BIND, None)
+        LIBC.mount(behind, path, None, MS_BIND, None)
         raise
 
 

@@ -16,7 +16,7 @@ import re
 
 from ssi.node.base.processes import list_userland
 from ssi.node.base.smallfiles import read_record
-from ssi.node.process.device import get_descriptor
+from ssi.node.process.device import duplicated
 
 logger = logging.getLogger(__name__)
 
@@ -45,16 +45,10 @@ def take_over() -> None:
 
 
 def _take(pid: int, fd: int, held: int) -> None:
-    process = os.pidfd_open(pid)
     try:
-        mine = get_descriptor(process, fd)
-    finally:
-        os.close(process)
-    try:
-        # Where the ghost is alive, this changes nothing.
-        fcntl.flock(mine, held | fcntl.LOCK_NB)
+        with duplicated(pid, fd) as mine:
+            # Where the ghost is alive, this changes nothing.
+            fcntl.flock(mine, held | fcntl.LOCK_NB)
     except BlockingIOError:
         path = os.readlink(f"/proc/{pid}/fd/{fd}")
         logger.warning("process %d has lost its lock of %s with the node it came from", pid, path)
-    finally:
-        os.close(mine)

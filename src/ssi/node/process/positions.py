@@ -9,10 +9,9 @@ a number: a node that opens the file anew gives the kernel that number.
 from __future__ import annotations
 
 import fcntl
-import os
 import struct
 
-from ssi.node.process.device import get_descriptor
+from ssi.node.process.device import duplicated
 
 MOST = 2**64
 _SHARE, _FIND = 0xC0084701, 0x80084702
@@ -39,15 +38,9 @@ def find_of(pid: int, fd: int) -> int:
 
 
 def _ask(pid: int, fd: int, command: int) -> int:
-    process = os.pidfd_open(pid)
-    try:
-        mine = get_descriptor(process, fd)
-    finally:
-        os.close(process)
-    try:
-        (number,) = _NUMBER.unpack(fcntl.ioctl(mine, command, bytes(_NUMBER.size)))
-        return int(number)
-    except OSError:
-        return 0
-    finally:
-        os.close(mine)
+    with duplicated(pid, fd) as mine:
+        try:
+            (number,) = _NUMBER.unpack(fcntl.ioctl(mine, command, bytes(_NUMBER.size)))
+        except OSError:
+            return 0
+    return int(number)

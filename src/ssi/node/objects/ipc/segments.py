@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import dataclasses
 import errno
+import functools
 import itertools
 import logging
 import os
@@ -93,7 +94,6 @@ class Segments:
         self._homes = homes
         self._porter = porter
         self._rpc = rpc
-        self._device: Device | None = None
         self._backing = asyncio.Lock()
         self._check_due = asyncio.Event()
         self._used: dict[int, float] = {}
@@ -116,11 +116,9 @@ class Segments:
     def _path(self, one: Segment) -> Path:
         return self._directory / f"{one.id}-{one.inode}"
 
-    @property
+    @functools.cached_property
     def _kernel(self) -> Device:
-        if self._device is None:
-            self._device = Device()
-        return self._device
+        return Device()
 
     def is_shared(self, identifier: int) -> bool:
         """Return whether a segment of this node may be another node's as well."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
-import fcntl
 import os
 import socket
 import struct
@@ -104,7 +103,7 @@ class Relays:
         """
         number = await self._do(Operation.OPEN, path, far, handle=handle)
         fd = self._made.pop(number)
-        _set_nonblock(fd, flags)
+        os.set_blocking(fd, not flags & os.O_NONBLOCK)
         Saved.read(path).shut(fd)
         return fd
 
@@ -120,7 +119,7 @@ class Relays:
         else:
             return await self.add(0, fd, path, flags)
         pass_descriptors(back, passes=True)
-        _set_nonblock(back, flags)
+        os.set_blocking(back, not flags & os.O_NONBLOCK)
         saved.shut(back)
         return back
 
@@ -177,9 +176,3 @@ class Relays:
         operation = Operation.CONTINUE if continues else Operation.CLOSE
         call = Frame(Type.CALL, Kind.RELAY, operation, end=relay.number)
         self._tasks.spawn(self._porter.do_own(call))
-
-
-def _set_nonblock(fd: int, flags: int) -> None:
-    """Copy O_NONBLOCK from `flags` to a descriptor, and keep its other flags."""
-    others = fcntl.fcntl(fd, fcntl.F_GETFL) & ~os.O_NONBLOCK
-    fcntl.fcntl(fd, fcntl.F_SETFL, others | flags & os.O_NONBLOCK)

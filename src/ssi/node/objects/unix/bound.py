@@ -4,23 +4,21 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import dataclasses
 import os
 import socket
 import struct
 from collections.abc import Iterator, Mapping
 
-from ssi.node.base.netlink import read_attributes
+from ssi.node.base.netlink import Netlink, read_attributes
 from ssi.node.userland.root import SYSROOT
 
 _DIAG = 4  # NETLINK_SOCK_DIAG
 _BY_FAMILY = 20
-_ONE, _DUMP = 1, 1 | 0x300
 _SHOW_FILE = 2
 _FILE = 1
 _ALL_STATES = _NO_COOKIE = 0xFFFFFFFF
-_BUFFER = 65536
-_HEAD = struct.Struct("=IHHII")
 _REQUEST = struct.Struct("=BBHIII2I")
 _REPLY = struct.Struct("=xBBxI8x")
 _PLACE = struct.Struct("=II")
@@ -55,17 +53,10 @@ def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:
     request = _REQUEST.pack(
         socket.AF_UNIX, 0, 0, _ALL_STATES, inode or 0, show, _NO_COOKIE, _NO_COOKIE
     )
-    head = _HEAD.pack(_HEAD.size + len(request), _BY_FAMILY, _DUMP if inode is None else _ONE, 1, 0)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _DIAG) as line:
-        line.send(head + request)
-        while True:
-            data, at = line.recv(_BUFFER), 0
-            while at + _HEAD.size <= len(data):
-                length, answer, *_ = _HEAD.unpack_from(data, at)
-                if answer != _BY_FAMILY:
-                    return
-                reply = data[at + _HEAD.size : at + length]
-                kind, state, number = _REPLY.unpack_from(reply)
-                attributes = read_attributes(reply[_REPLY.size :])
-                yield Report(kind, state, number, collections.defaultdict(bytes, attributes))
-                at += length + 3 & ~3
+    # The kernel answers with an error if the socket is gone.
+    with contextlib.closing(Netlink(_DIAG)) as line, contextlib.suppress(OSError):
+        ask = line.dump if inode is None else line.ask
+        for reply in ask(_BY_FAMILY, request):
+            kind, state, number = _REPLY.unpack_from(reply)
+            attributes = read_attributes(reply[_REPLY.size :])
+            yield Report(kind, state, number, collections.defaultdict(bytes, attributes))
