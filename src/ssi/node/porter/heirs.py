@@ -165,16 +165,10 @@ class Heirs:
         if made.result < 0:
             logger.info("%s %x was not recreated: error %d", self._name, one.object, -made.result)
             return None
-        await self.send_snapshot(made.snapshot)
-        return made
-
-    async def send_snapshot(self, snapshot: bytes) -> None:
-        """Send the snapshot of a local object to the other nodes."""
-        store = Frame(
-            Type.CALL, self._kind, Operation.KEEP, Flag.FORGOTTEN, data=snapshot
-        )  # fmt: skip
+        store = Frame(Type.CALL, self._kind, Operation.KEEP, Flag.FORGOTTEN, data=made.snapshot)
         owners = [self._porter.owner(node) for node in self._rpc.others]
         await asyncio.gather(*(self._porter.ask(owner, store) for owner in owners))
+        return made
 
     # -- removed objects -------------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ import os
 from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.addresses import node_address
+from ssi.common.changes import Changes
 from ssi.node.cluster.cluster import Cluster, OnChange
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.state.objects import Home
@@ -58,9 +59,10 @@ class Porter:
     def __init__(self, cluster: Cluster, ics: Ics) -> None:
         self._cluster = cluster
         self._ics = ics
-        self._program = Program()
-        self._program.on_packet = self._on_packet
-        self._program.on_lost = self._lose
+        self._program = Program(self._on_packet, self._lose)
+        self.is_ready = False
+        """Whether the porter has reported all its ends."""
+        self._changes = Changes()
         self._asked: dict[tuple[int, ...], asyncio.Future[Frame]] = {}
         """The calls that the porter has not answered yet."""
         self._ids = itertools.count(int.from_bytes(os.urandom(5), "little"))
@@ -104,7 +106,7 @@ class Porter:
 
     async def wait_ready(self) -> None:
         """Wait until the porter has reported all its ends."""
-        await self._program.wait_ready()
+        await self._changes.wait_for(lambda: self.is_ready)
 
     async def follow_objects(self, callback: OnChange) -> None:
         """Call `callback` with the current state, and on each change of the objects or the view."""
@@ -116,11 +118,6 @@ class Porter:
         await self.wait_ready()
         callback(State(), await self._cluster.wait_known())
         self._cluster.on_change.append(on_change)
-
-    @property
-    def is_ready(self) -> bool:
-        """Whether the porter has reported all its ends."""
-        return self._program.is_ready
 
     def home(self, node: int) -> Home:
         """Return a node in its current boot."""
@@ -153,23 +150,21 @@ class Porter:
     def give_channel(self, fd: int) -> None:
         """Give the porter `fd`, the channel for the requests of /dev/ssi."""
         self._channel = fd
-        if self.is_ready:
-            self._send_channel()
+        self._send_channel()
 
     def _send_channel(self) -> None:
         """Send the channel unless an earlier ssid did: the kernel would repeat its requests."""
-        if self._channel >= 0 and not self._has_channel:
+        if self.is_ready and self._channel >= 0 and not self._has_channel:
             self._program.send(Frame(Type.CHANNEL).pack(), [os.dup(self._channel)])
             self._has_channel = True
 
     def give_listener(self, fd: int) -> None:
         """Give the porter `fd`, the listener for the system calls that the kernel holds."""
         self._listener = fd
-        if self.is_ready:
-            self._send_listener()
+        self._send_listener()
 
     def _send_listener(self) -> None:
-        if self._listener >= 0:
+        if self.is_ready and self._listener >= 0:
             self._program.send(Frame(Type.LISTENER).pack(), [os.dup(self._listener)])
 
     def end_syscall(self, number: int) -> None:
@@ -342,7 +337,8 @@ class Porter:
 
     def _on_ready(self) -> None:
         """Send a newly connected porter all the state that an earlier porter knew."""
-        self._program.set_ready()
+        self.is_ready = True
+        self._changes.notify()
         self._send_peers()
         closes, self._closes = self._closes, []
         for frame in (*self._routes.values(), *self._all_routed.values(), *closes):
@@ -354,6 +350,7 @@ class Porter:
 
     def _lose(self) -> None:
         """Handle the porter's death, which closes all objects that other nodes had open."""
+        self.is_ready = False
         closed, self.ends = self.ends, {}
         for end in closed.values():
             self.on_close[end.kind](end)

@@ -29,17 +29,16 @@ AGAIN_S = 0.5
 class Program:
     """Keeps the porter running, and exchanges packets with the porter."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, on_packet: Callable[[bytes, Sequence[int]], None], on_lost: Callable[[], None]
+    ) -> None:
+        """`on_packet` owns each packet's descriptors; `on_lost` learns of the porter's death."""
+        self._on_packet = on_packet
+        self._on_lost = on_lost
         self._socket: socket.socket | None = None
         self._started: int | None = None
-        self.is_ready = False
-        """Whether the porter has reported all its ends."""
         self._changes = Changes()
         self._queue: collections.deque[tuple[bytes, Sequence[int]]] = collections.deque()
-        self.on_packet: Callable[[bytes, Sequence[int]], None] = lambda _packet, fds: close_all(fds)
-        """Called with each packet and its descriptors, which the callee then owns."""
-        self.on_lost: Callable[[], None] = lambda: None
-        """Called when the porter was killed and its objects are lost."""
 
     async def run(self) -> None:
         """Keep the porter running and connected, until cancelled."""
@@ -63,15 +62,6 @@ class Program:
         connection.setblocking(False)
         self._socket = connection
         asyncio.get_running_loop().add_reader(connection, self._read)
-
-    async def wait_ready(self) -> None:
-        """Wait until the porter has reported all its ends."""
-        await self._changes.wait_for(lambda: self.is_ready)
-
-    def set_ready(self) -> None:
-        """Record that the porter has reported all its ends."""
-        self.is_ready = True
-        self._changes.notify()
 
     def send(self, packet: bytes, fds: Sequence[int] = ()) -> None:
         """Queue a packet; close the descriptors once the packet is sent."""
@@ -110,7 +100,7 @@ class Program:
         except ConnectionError:
             packet, fds = b"", []
         if packet:
-            self.on_packet(packet, fds)
+            self._on_packet(packet, fds)
         else:
             self._lose()
 
@@ -119,11 +109,11 @@ class Program:
         asyncio.get_running_loop().remove_reader(self._socket)
         asyncio.get_running_loop().remove_writer(self._socket)
         self._socket.close()
-        self._socket, self.is_ready = None, False
+        self._socket = None
         for _, fds in self._queue:
             close_all(fds)
         self._queue.clear()
-        self.on_lost()
+        self._on_lost()
         self._changes.notify()
 
 

@@ -74,10 +74,6 @@ class Relays:
     def _on_gone(self, end: End) -> None:
         self._relays.pop(end.number, None)
 
-    async def wait_known(self) -> None:
-        """Wait until all relays are known."""
-        await self._porter.wait_ready()
-
     def find(self, inode: int) -> Relay | None:
         """Return the relay of a process's socket."""
         return next((one for one in self._relays.values() if one.inode == inode), None)
@@ -139,19 +135,19 @@ class Relays:
 
     async def settle(self, move: str, *, left: bool) -> None:
         """Resume the relays that were frozen for a move, or close them if the process has left."""
-        await self.wait_known()
+        await self._porter.wait_ready()
         for relay in self._list(move, (State.FREEZES, State.FROZEN)):
             self._finish(relay, continues=not left)
 
     async def begin(self, move: str, *, continues: bool) -> None:
         """Start the relays that came with a move, or close them all."""
-        await self.wait_known()
+        await self._porter.wait_ready()
         for relay in self._list(move, (State.RESTS,)):
             self._finish(relay, continues=continues)
 
     async def settle_others(self, moves: Collection[str]) -> None:
         """Settle the relays that an earlier ssid has left from all moves but `moves`."""
-        await self.wait_known()
+        await self._porter.wait_ready()
         for relay in list(self._relays.values()):
             if relay.state != State.RUNS and relay.move not in moves:
                 self._finish(relay, continues=relay.state != State.RESTS)
