@@ -74,8 +74,7 @@ class Notices:
 
     async def run(self) -> None:
         """Carry notices, once the root is mounted, until cancelled."""
-        with open_root() as root:
-            fcntl.ioctl(self._fd, _OF, root)
+        self._control_root(_OF)
         self._mounted.set()
         state = await self._cluster.wait_known()
         for node in set(range(1, MAX_NODE + 1)) - state.view.alive:
@@ -148,11 +147,11 @@ class Notices:
 
     async def _report_missed(self) -> None:
         await self._mounted.wait()
-        await asyncio.to_thread(self._write_missed)
+        await asyncio.to_thread(self._control_root, _MISSED)
 
-    def _write_missed(self) -> None:
+    def _control_root(self, command: int) -> None:
         with open_root() as root:
-            fcntl.ioctl(self._fd, _MISSED, root)
+            fcntl.ioctl(self._fd, command, root)
 
 
 def _before_daemon(state: State) -> State:

@@ -99,6 +99,7 @@ class Connections:
     def __init__(self, settings: Settings, cluster: Cluster, rpc: Rpc, ics: Ics) -> None:
         self._cluster = cluster
         self._rpc = rpc
+        self._node = rpc.node
         self._packets = Packets(settings.interface)
         self._buffer = PacketBuffer()
         self._opening = asyncio.Lock()
@@ -111,10 +112,6 @@ class Connections:
         ics.serve(
             RouteAtHome.answered_by(self._answer_route), WaitOpened.answered_by(self._answer_opened)
         )
-
-    @property
-    def _node(self) -> int:
-        return self._rpc.node
 
     # -- the sockets of a process ----------------------------------------------------------------
 
@@ -311,16 +308,13 @@ class Connections:
     async def _notify_homes(self, its: Moving, target: int) -> None:
         """Notify the director and the homes of the connections that the process is on `target`."""
         for home in {one.home for one in its.connections} - {self._node, target}:
-            if home:
-                await self._notify_home(home, RouteAtHome(its.list_of(home), target))
-            else:
+            if not home:
                 await self._notify_director(RouteAtDirector(its.list_of(home), target))
-
-    async def _notify_home(self, home: int, request: RouteAtHome) -> None:
-        try:
-            await self._rpc.ask(home, request)
-        except SsiError as error:
-            logger.warning("node%d does not lead connections on: %s", home, error)
+                continue
+            try:
+                await self._rpc.ask(home, RouteAtHome(its.list_of(home), target))
+            except SsiError as error:
+                logger.warning("node%d does not lead connections on: %s", home, error)
 
     async def _notify_director(self, request: Request[None]) -> int:
         """Send a request to the director; return the director's node number."""

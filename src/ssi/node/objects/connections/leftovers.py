@@ -11,7 +11,6 @@ import logging
 from collections.abc import Sequence, Set
 
 from ssi.common.errors import SsiError
-from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -62,7 +61,7 @@ class Leftovers:
             state = self._cluster.known
             return state is not None and not view.alive <= state.view.alive
 
-        await wait_at_most(POLL_S, self._cluster.changes.wait_for(is_dead))
+        await self._cluster.changes.wait_within(POLL_S, is_dead)
 
     async def _scan(self, alive: Set[int]) -> None:
         coming = self._packets.read(Map.COMING)

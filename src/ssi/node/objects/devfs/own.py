@@ -75,21 +75,15 @@ def _stat_path(root: Path, path: str, *, inside: bool) -> tuple[FileInfo | None,
     return info, list_directory(root, path) if inside else []
 
 
-class Own:
-    """Answers other nodes' questions about this node's /dev."""
-
-    def __init__(self, find_root: Callable[[], Path]) -> None:
-        self._find_root = find_root
-
-    async def answer(self, request: StatDevice, call: Call) -> Found:
-        """Send another node the attributes of a path and, if asked, its entries."""
-        root, path = self._find_root(), check_path(request.path)
-        try:
-            info, entries = await asyncio.to_thread(_stat_path, root, path, inside=request.inside)
-        except OSError as error:
-            return Found(None, error.errno or errno.EIO)
-        if info is None:
-            return Found(None, errno.ENOENT)
-        for entry in entries:
-            await call.send(entry)
-        return Found(info)
+async def answer_stat(find_root: Callable[[], Path], request: StatDevice, call: Call) -> Found:
+    """Send another node the attributes of a path and, if asked, its entries."""
+    root, path = find_root(), check_path(request.path)
+    try:
+        info, entries = await asyncio.to_thread(_stat_path, root, path, inside=request.inside)
+    except OSError as error:
+        return Found(None, error.errno or errno.EIO)
+    if info is None:
+        return Found(None, errno.ENOENT)
+    for entry in entries:
+        await call.send(entry)
+    return Found(info)

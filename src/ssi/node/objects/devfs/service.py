@@ -4,13 +4,14 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.devfs.ends import Ends
 from ssi.node.objects.devfs.inodes import Inodes
-from ssi.node.objects.devfs.own import Own, StatDevice
+from ssi.node.objects.devfs.own import StatDevice, answer_stat
 from ssi.node.objects.devfs.tree import Tree
 from ssi.node.objects.mount import DEVICES, open_channel
 from ssi.node.porter.frames import Kind
@@ -30,7 +31,7 @@ class Devices:
         self._tree = Tree(inodes, rpc, ics, self._find_root)
         self._shown = shown
         device.openers[Kind.DEVICE] = Ends(inodes, device.porter, rpc)
-        ics.serve(StatDevice.answered_by(Own(self._find_root).answer))
+        ics.serve(StatDevice.answered_by(partial(answer_stat, self._find_root)))
 
     def _find_root(self) -> Path:
         """Return the path by which ssid reaches the userland's /dev."""

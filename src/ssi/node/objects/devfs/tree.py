@@ -114,23 +114,27 @@ class Tree:
         attributes = Attributes(number, DIRECTORY, flags=fuse.ELSEWHERE if here else 0, links=2)
         return Entry(attributes, SHORT_S, SHORT_S)
 
+    async def _find_entry(self, node: int, path: str) -> Entry:
+        if node < 0:
+            return await self._find_home_entry(-node, path)
+        if not path:
+            return self._node_entry(node)
+        info, _ = await self._ask(node, path)
+        return self._entry(node, path, info)
+
     async def _look_up(self, request: Request) -> bytes:
         name = request.name
-        if request.node == fuse.ROOT and (match := HOME.fullmatch(name)):
+        if request.node != fuse.ROOT:
+            node, above = self._inodes.find(request.node)
+            return (await self._find_entry(node, f"{above}/{name}".lstrip("/"))).pack()
+        if match := HOME.fullmatch(name):
             return self._home_entry(int(match[1]), "", _DIRECTORY).pack()
-        if request.node == fuse.ROOT and (stream := streams.look_up(name)):
+        if stream := streams.look_up(name):
             return stream.pack()
-        if request.node == fuse.ROOT:
-            match = NODE.fullmatch(name)
-            if not match or int(match[1]) not in self._rpc.alive:
-                raise FileNotFoundError(errno.ENOENT, name)
-            return self._node_entry(int(match[1])).pack()
-        node, above = self._inodes.find(request.node)
-        path = f"{above}/{name}".lstrip("/")
-        if node < 0:
-            return (await self._find_home_entry(-node, path)).pack()
-        info, _ = await self._ask(node, path)
-        return self._entry(node, path, info).pack()
+        match = NODE.fullmatch(name)
+        if not match or int(match[1]) not in self._rpc.alive:
+            raise FileNotFoundError(errno.ENOENT, name)
+        return self._node_entry(int(match[1])).pack()
 
     async def _stat(self, request: Request) -> bytes:
         if request.node == fuse.ROOT:
@@ -138,14 +142,8 @@ class Tree:
             return fuse.pack_attributes(Attributes(fuse.ROOT, DIRECTORY, links=links), SHORT_S)
         if streams.is_stream(request.node):
             raise OSError(errno.ESTALE, "a stream has only the attributes in its name")
-        node, path = self._inodes.find(request.node)
-        if node < 0:
-            entry = await self._find_home_entry(-node, path)
-            return fuse.pack_attributes(entry.attributes, entry.attributes_s)
-        if not path:
-            return fuse.pack_attributes(self._node_entry(node).attributes, SHORT_S)
-        info, _ = await self._ask(node, path)
-        return fuse.pack_attributes(self._entry(node, path, info).attributes, SHORT_S)
+        entry = await self._find_entry(*self._inodes.find(request.node))
+        return fuse.pack_attributes(entry.attributes, entry.attributes_s)
 
     async def _read_link(self, request: Request) -> bytes:
         info, _ = await self._ask(*self._inodes.find(request.node))

@@ -99,7 +99,12 @@ class Calls:
             if home == self._homes.own:
                 return CONTINUE if self._objects.let_make(kind, key, caller.pid) else None
             request = GetObject(home.boot, kind, key, size, flags, caller)
-            return await self._get_there(home, request)
+            if (result := await self._rpc.ask(home.node, request)) is None:
+                return None
+            if result >= 0 and kind is not Kind.MEMORY:
+                # A node that knows an object keeps a snapshot.
+                await self._porter.ask(home.owner, requests.fetch_snapshot(kind, result))
+            return _read(result, b"")
 
         return await self._at_home(call, find, attempt)
 
@@ -119,15 +124,6 @@ class Calls:
                         return verdict
             await self._homes.wait_change()
         return Verdict(error=RESTARTS_ALWAYS)
-
-    async def _get_there(self, home: Home, request: GetObject) -> Verdict | None:
-        """Return the verdict of a key's home; None if the node is no longer the home."""
-        if (result := await self._rpc.ask(home.node, request)) is None:
-            return None
-        if result >= 0 and request.kind is not Kind.MEMORY:
-            # A node that knows an object keeps a snapshot.
-            await self._porter.ask(home.owner, requests.fetch_snapshot(request.kind, result))
-        return _read(result, b"")
 
     # -- memory ----------------------------------------------------------------------------------
 

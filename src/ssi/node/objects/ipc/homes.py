@@ -62,7 +62,3 @@ class IpcHomes(Homes):
         """Return where an object is or was, None if there is none."""
         moved = self.all.get(object_name(kind, identifier))
         return moved or self._ranges.all.get(str(range_of(identifier)))
-
-    async def remove(self, kind: int, identifier: int) -> None:
-        """Forget the home of a removed object."""
-        await self.release(object_name(kind, identifier))

@@ -176,7 +176,7 @@ class Objects:
             if key:
                 await self._release(kind, key)
         if kind is not Kind.MEMORY:
-            await self._homes.remove(kind, identifier)
+            await self._homes.release(object_name(kind, identifier))
             await self._heirs.forget(removal.end)
         self._removing.discard(removal.end)
         self._porter.clear(removal)

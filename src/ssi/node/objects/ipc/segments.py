@@ -31,7 +31,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc import device, requests
 from ssi.node.objects.ipc.device import Device, Identifier, Segment
-from ssi.node.objects.ipc.homes import IpcHomes
+from ssi.node.objects.ipc.homes import IpcHomes, object_name
 from ssi.node.objects.ipc.requests import STAT, Kind
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.root import SYSROOT
@@ -42,6 +42,13 @@ PAGE = 4096
 LINGER_S = 1.0
 """A process that was let through attaches its segment within this time."""
 ASKED_S = 2.0
+
+_ERRORS: dict[int | None, int] = {
+    **dict.fromkeys((errno.EINVAL, errno.EIDRM, errno.ENOENT), errno.EINVAL),
+    errno.EOPNOTSUPP: errno.EREMOTE,
+    errno.EBUSY: errno.EAGAIN,
+}
+"""The errno for the caller of shmat, by the error of a segment or its file."""
 
 _ABOUT = struct.Struct("=qqqiiQ")
 _ABOUT_AT = 56
@@ -143,7 +150,7 @@ class Segments:
         except OSError as error:
             if error.errno not in {errno.EINVAL, errno.EIDRM}:
                 logger.warning("shared memory %d: %s", identifier, error)
-            return _map_errno(error), None
+            return _ERRORS.get(error.errno, errno.ENOMEM), None
         return 0, one
 
     def _share(self, identifier: int, about: bytes) -> Segment:
@@ -225,7 +232,7 @@ class Segments:
             if self._kernel.find(identifier):
                 return
             await asyncio.to_thread(self._path(one).unlink, missing_ok=True)
-        await self._homes.remove(Kind.MEMORY, identifier)
+        await self._homes.release(object_name(Kind.MEMORY, identifier))
         await self._ask_others(RemoveSegment(identifier))
 
     def _is_used(self, identifier: int) -> bool:
@@ -256,7 +263,7 @@ class Segments:
         try:
             await asyncio.to_thread(self._make, one)
         except OSError as failure:
-            return _map_errno(failure)
+            return _ERRORS.get(failure.errno, errno.ENOMEM)
         self._had.add(identifier)
         if one.is_removed:
             self._check_due.set()
@@ -364,16 +371,3 @@ class Segments:
     def _is_own(self, name: str) -> bool:
         home = self._home_of(int(name.partition("-")[0]))
         return self._homes.is_lowest() if home is None else home == self._homes.own
-
-
-def _map_errno(error: OSError) -> int:
-    """Return the errno for the caller of shmat."""
-    match error.errno:
-        case errno.EINVAL | errno.EIDRM | errno.ENOENT:
-            return errno.EINVAL
-        case errno.EOPNOTSUPP:
-            return errno.EREMOTE
-        case errno.EBUSY:
-            return errno.EAGAIN
-        case _:
-            return errno.ENOMEM

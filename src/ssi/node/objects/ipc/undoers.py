@@ -34,24 +34,23 @@ class HasEnded(Request[bool], kind="ipc-ends"):
 class Undoers:
     """This node's processes that use SEM_UNDO on other nodes."""
 
-    def __init__(self, porter: Porter, rpc: Rpc, ics: Ics, directory: Path = DIRECTORY) -> None:
+    def __init__(self, porter: Porter, rpc: Rpc, ics: Ics) -> None:
         self._porter = porter
         self._rpc = rpc
-        self._directory = directory
         self._living: set[int] = set()
         self._tasks = Tasks()
-        directory.mkdir(mode=0o700, exist_ok=True)
+        DIRECTORY.mkdir(mode=0o700, exist_ok=True)
         porter.on_undo = self._watch
         ics.serve(HasEnded.answered_by(self._answer_ends))
 
     def take_over(self) -> None:
         """Watch the processes that the previous ssid watched."""
-        for path in self._directory.iterdir():
+        for path in DIRECTORY.iterdir():
             if int(path.name) not in self._living:
                 self._watch(int(path.name))
 
     def _watch(self, pid: int) -> None:
-        path = self._directory / str(pid)
+        path = DIRECTORY / str(pid)
         lives = _is_same(pid, path)
         if lives:
             path.write_text(json.dumps(start_of(pid)))

@@ -29,15 +29,14 @@ def queue_name(name: bytes) -> str:
 class Homes(homes.Homes):
     """The homes of all queues that this node knows."""
 
-    def __init__(self, cluster: Cluster, directory: Path = DIRECTORY) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster, Table.QUEUE)
-        self._directory = directory
         self._making: collections.Counter[str] = collections.Counter()
         """By name: the number of local processes that may create the queue and are not done."""
 
     def mount(self) -> None:
         """Mount this kernel's queues for ssid to inspect."""
-        mount_once("mqueue", self._directory)
+        mount_once("mqueue", DIRECTORY)
 
     @property
     def there(self) -> dict[str, Home]:
@@ -58,7 +57,7 @@ class Homes(homes.Homes):
 
     def path_of(self, name: str) -> Path:
         """Return the path of a local queue."""
-        return self._directory / os.fsdecode(unquote_to_bytes(name))
+        return DIRECTORY / os.fsdecode(unquote_to_bytes(name))
 
     def exists(self, name: str) -> bool:
         """Return whether this kernel has the queue."""
@@ -85,7 +84,7 @@ class Homes(homes.Homes):
 
     async def claim_all(self) -> None:
         """At ssid's start, claim local queues and release the names that have no queue here."""
-        for path in self._directory.iterdir():
+        for path in DIRECTORY.iterdir():
             if self.find(name := queue_name(os.fsencode(path.name))) is None:
                 self.propose_claim(name)
         await asyncio.sleep(MAKING_S)

@@ -9,7 +9,7 @@ import enum
 import os
 import socket
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from ssi.node.base.peer import Peer
 from ssi.node.base.socketnames import NAMELESS, SocketName
@@ -69,9 +69,6 @@ class Links:
     def __init__(self, porter: Porter) -> None:
         self._porter = porter
         self._tasks = Tasks()
-        self.on_gone: Callable[[int], None] = lambda _id: None
-        """Called with the id of a client's connection that has ended."""
-        porter.on_close[Kind.SOCKET] = lambda end: self.on_gone(end.number)
 
     async def connect(self, spec: LinkSpec, file: bytes) -> Peer:
         """Connect to the socket bound to a file; return the server's IDs. Raises OSError."""

@@ -38,7 +38,8 @@ from ssi.node.cluster.rpc import AGAIN_S, FOREVER_S, Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.unix.bound import LISTENS, find_bound
 from ssi.node.objects.unix.links import Links, LinkSpec, Role
-from ssi.node.porter.porter import Porter
+from ssi.node.porter.frames import Kind
+from ssi.node.porter.porter import End, Porter
 from ssi.node.process.device import OPEN, Device
 
 logger = logging.getLogger(__name__)
@@ -107,9 +108,9 @@ class UnixSockets:
         self._rpc = rpc
         self._device = device
         self._links = Links(porter)
-        self._links.on_gone = self._forget
         self._sending: dict[tuple[bytes, Peer, SocketName], tuple[int, int]] = {}
         """The id and number of each datagram proxy socket, by file, sender and sender's name."""
+        porter.on_close[Kind.SOCKET] = self._forget
         device.handlers[fuse.Op.BMAP] = self._serve
         ics.serve(
             FindSocket.answered_by(self._answer_find),
@@ -220,9 +221,9 @@ class UnixSockets:
                 del self._sending[key]
                 self._links.finish(known)
 
-    def _forget(self, number: int) -> None:
+    def _forget(self, end: End) -> None:
         for key, (known, _) in list(self._sending.items()):
-            if known == number:
+            if known == end.number:
                 del self._sending[key]
 
     # -- for clients of other nodes --------------------------------------------------------------
