@@ -41,10 +41,10 @@ class Programs:
 
     async def _check(self, request: fuse.Request) -> bytes:
         name, others = read_name(request.payload[_ACCESS_SIZE:]), self._rpc.others
-        if others and await asyncio.to_thread(_is_program, name):
-            answers = await self._rpc.ask_all(others, IsRunning(name))
-            if any(answers.values()):
-                raise OSError(errno.ETXTBSY, "another node runs the program")
+        if not others or not await asyncio.to_thread(_is_program, name):
+            return b""
+        if any((await self._rpc.ask_all(others, IsRunning(name))).values()):
+            raise OSError(errno.ETXTBSY, "another node runs the program")
         return b""
 
     async def _answer(self, request: IsRunning, _: Call) -> bool:
