@@ -210,9 +210,7 @@ class Tree:
         infos: list[FileInfo] = []
         if home != self._rpc.node:
             try:
-                infos = await self._read_directory(
-                    request.node, home, path, fresh=not request.reading[1]
-                )
+                infos = await self._read_directory(request, home, path)
             except OSError:
                 # The home is lost; the local devices remain usable.
                 if not own:
@@ -233,21 +231,20 @@ class Tree:
         node, above = self._inodes.find(request.node)
         if node < 0:
             return fuse.pack_listing(await self._list_home(request, -node, above), request)
-        infos = await self._read_directory(request.node, node, above, fresh=not request.reading[1])
+        infos = await self._read_directory(request, node, above)
         parts = [
             (info.name, self._entry(node, f"{above}/{info.name}".lstrip("/"), info))
             for info in infos
         ]
         return fuse.pack_listing(parts, request)
 
-    async def _read_directory(
-        self, number: int, node: int, path: str, *, fresh: bool
-    ) -> list[FileInfo]:
-        known = self._listed.get(number)
-        if known and not fresh and time.monotonic() - known[0] < LISTED_S:
+    async def _read_directory(self, request: Request, node: int, path: str) -> list[FileInfo]:
+        _, offset, _ = request.reading
+        known = self._listed.get(request.node)
+        if known and offset and time.monotonic() - known[0] < LISTED_S:
             return known[1]
         _, infos = await self._ask(node, path, inside=True)
-        self._listed[number] = time.monotonic(), infos
+        self._listed[request.node] = time.monotonic(), infos
         while len(self._listed) > REMEMBERED:
             self._listed.pop(next(iter(self._listed)))
         return infos

@@ -18,7 +18,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home, Table, check_name
 from ssi.node.cluster.state.state import State
 from ssi.node.objects.fifo.homes import Homes
-from ssi.node.objects.fifo.messages import AttachEnds, CancelOpen, ListEnds, OpenFifo
+from ssi.node.objects.fifo.pipes import AttachEnds, CancelOpen, ListEnds, OpenFifo
 from ssi.node.porter.frames import Kind, RouteFlag
 from ssi.node.porter.opened import FarEnd, FarEnds
 from ssi.node.porter.porter import Porter

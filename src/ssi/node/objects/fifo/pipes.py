@@ -7,17 +7,18 @@ import collections
 import contextlib
 import errno
 import os
+from typing import Annotated
 
 from ssi.common.errors import NodeLost
+from ssi.common.wire import Word
 from ssi.node.base.tasks import Tasks
-from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Table, check_name
 from ssi.node.objects.fifo.homes import Homes
-from ssi.node.objects.fifo.messages import AttachEnds, CancelOpen, ListEnds, OpenFifo
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
-from ssi.node.porter.opened import Opened
+from ssi.node.porter.opened import Opened, RequestNumber
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.rootfiles import pack_name, read_name
 
@@ -25,6 +26,37 @@ GATHERED = 1 << 62
 """Set in the id of an order for an end that was open before."""
 
 FLAGS = os.O_ACCMODE | os.O_NONBLOCK
+
+EndNumber = Annotated[int, range(1, 2**63)]
+
+
+class OpenFifo(Request[Opened | None], kind="fifo-open"):
+    """Opens a FIFO at its home, and waits as open(2) does; None if the pipe is not there."""
+
+    number: RequestNumber
+    name: str
+    flags: Word
+
+
+class CancelOpen(Request[None], kind="fifo-cancel"):
+    """Interrupts a pending OpenFifo."""
+
+    number: RequestNumber
+
+
+class ListEnds(Request[list[tuple[EndNumber, Word]]], kind="fifo-ends"):
+    """Asks a node for the serial and flags of each of its ends, for the heir of a dead home."""
+
+    name: str
+    boot: str
+
+
+class AttachEnds(Request[list[EndNumber]], kind="fifo-attached"):
+    """Gives ends their new home; the answer has the ends that were closed meanwhile."""
+
+    boot: str
+    ends: list[tuple[EndNumber, EndNumber]]
+    """Each end's serial, and its number at the new home."""
 
 
 class Pipes:

@@ -229,7 +229,14 @@ class UnixSockets:
     # -- for clients of other nodes --------------------------------------------------------------
 
     async def _answer_find(self, request: FindSocket, _: Call) -> int:
-        return _judge(request.inode, request.kind)
+        bound = find_bound(request.inode)
+        if bound is None:
+            return errno.ECONNREFUSED
+        if bound.kind != request.kind:
+            return errno.EPROTOTYPE
+        if request.kind != socket.SOCK_DGRAM and bound.state != LISTENS:
+            return errno.ECONNREFUSED
+        return 0
 
     async def _answer_connect(self, request: ConnectSocket, call: Call) -> int:
         if request.kind not in KINDS:
@@ -282,15 +289,3 @@ async def _interrupt(seeking: Awaitable[int], signal: Awaitable[object]) -> int:
     if result.cancelled():
         raise InterruptedError(errno.EINTR, os.strerror(errno.EINTR))
     return result.result()
-
-
-def _judge(inode: int, kind: int) -> int:
-    """Return 0 if a socket that accepts connections is bound to a file here, or an errno."""
-    bound = find_bound(inode)
-    if bound is None:
-        return errno.ECONNREFUSED
-    if bound.kind != kind:
-        return errno.EPROTOTYPE
-    if kind != socket.SOCK_DGRAM and bound.state != LISTENS:
-        return errno.ECONNREFUSED
-    return 0
