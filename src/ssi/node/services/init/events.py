@@ -26,63 +26,50 @@ COMMIT_S = 10.0
 SCRIPT = '[ ! -x "$0" ] || exec "$0" "$1"'
 
 
-class Events:
-    """Runs the scripts while this node is the init node."""
+async def follow_events(cluster: Cluster, jobs: Jobs) -> None:
+    """Run the scripts while this node is the init node, until cancelled."""
+    await cluster.wait_known()
+    await jobs.wait_known()
+    # Forget the jobs of events whose end the previous ssid has recorded already.
+    pending = {_key(event) for event in cluster.state.view.events}
+    for key in jobs.find() - pending:
+        if key.startswith(PREFIX):
+            jobs.forget(key)
+    while True:
+        if event := _find_next(cluster):
+            await _handle(cluster, jobs, event)
+        else:
+            await cluster.changes.wait()
 
-    def __init__(self, cluster: Cluster, jobs: Jobs) -> None:
-        self._cluster = cluster
-        self._jobs = jobs
 
-    async def run(self) -> None:
-        """Run the scripts until cancelled."""
-        await self._cluster.wait_known()
-        await self._jobs.wait_known()
-        self._forget_others()
-        while True:
-            await self._cluster.changes.wait_for(lambda: self._next() is not None)
-            if event := self._next():
-                await self._handle(event)
+def _find_next(cluster: Cluster) -> Event | None:
+    """Return the next event, if this node has to run its script."""
+    state = cluster.state
+    if not state.view.events or not state.init.level:
+        return None
+    ours = state.view.init_node == cluster.node
+    going = state.init.shutdown and state.init.shutdown.phase is not Phase.PLANNED
+    if not ours or going or not is_through(state, actions=BEFORE):
+        return None
+    return state.view.events[0]
 
-    def _next(self) -> Event | None:
-        """Return the next event, if this node has to run its script."""
-        state = self._cluster.state
-        if not state.view.events or not state.init.level:
-            return None
-        ours = state.view.init_node == self._cluster.node
-        going = state.init.shutdown and state.init.shutdown.phase is not Phase.PLANNED
-        if not ours or going or not is_through(state, actions=BEFORE):
-            return None
-        return state.view.events[0]
 
-    def _forget_others(self) -> None:
-        """Forget the jobs of events whose end the previous ssid has recorded already."""
-        left = {_key(event) for event in self._cluster.state.view.events}
-        for key in self._jobs.find():
-            if key.startswith(PREFIX) and key not in left:
-                self._jobs.forget(key)
-
-    async def _handle(self, event: Event) -> None:
-        if event.kind == "nodedown":
-            self._cluster.set_state(event.node, NodeState.UCLEANUP, "rc.nodedown runs")
-        await self._run_script(event)
-        try:
-            await self._cluster.commit(EventDone(event.number), timeout_s=COMMIT_S)
-        except TimedOut as error:
-            # Cluster repeats the operation until it is applied; other nodes need not know yet.
-            logger.warning("%s", error)
-            await self._cluster.changes.wait_for(lambda: self._next() != event)
-        if event.kind == "nodedown":
-            self._cluster.set_state(event.node, NodeState.DOWN, "rc.nodedown has run")
-        self._jobs.forget(_key(event))
-
-    async def _run_script(self, event: Event) -> None:
-        script = f"/etc/rc.d/rc.{event.kind}"
-        environment = {
-            **self._jobs.environment, "SSI_EVENT": str(event.number),
-            "SSI_VIEW": str(self._cluster.state.view.number),
-        }  # fmt: skip
-        argv = ["/bin/sh", "-c", SCRIPT, script, str(event.node)]
-        await self._jobs.run_script(_key(event), argv, environment, f"{script} {event.node}")
+async def _handle(cluster: Cluster, jobs: Jobs, event: Event) -> None:
+    if event.kind == "nodedown":
+        cluster.set_state(event.node, NodeState.UCLEANUP, "rc.nodedown runs")
+    script = f"/etc/rc.d/rc.{event.kind}"
+    numbers = {"SSI_EVENT": str(event.number), "SSI_VIEW": str(cluster.state.view.number)}
+    argv = ["/bin/sh", "-c", SCRIPT, script, str(event.node)]
+    await jobs.run_script(_key(event), argv, jobs.environment | numbers, f"{script} {event.node}")
+    try:
+        await cluster.commit(EventDone(event.number), timeout_s=COMMIT_S)
+    except TimedOut as error:
+        # Cluster repeats the operation until it is applied; other nodes need not know yet.
+        logger.warning("%s", error)
+        await cluster.changes.wait_for(lambda: _find_next(cluster) != event)
+    if event.kind == "nodedown":
+        cluster.set_state(event.node, NodeState.DOWN, "rc.nodedown has run")
+    jobs.forget(_key(event))
 
 
 def _key(event: Event) -> str:

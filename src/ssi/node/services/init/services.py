@@ -8,14 +8,14 @@ import asyncio
 from ssi.node.base.health import auto_restart
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.process.lineages import Lineages
-from ssi.node.services.init.ctrlaltdel import CtrlAltDel
-from ssi.node.services.init.events import Events
+from ssi.node.services.init.ctrlaltdel import follow_keys
+from ssi.node.services.init.events import follow_events
 from ssi.node.services.init.executor import Executor
 from ssi.node.services.init.inittab import begin
 from ssi.node.services.init.jobs import Jobs
 from ssi.node.services.keepalive import executor as keepalive
-from ssi.node.services.keepalive.decider import Decider
-from ssi.node.services.keepalive.record import Record
+from ssi.node.services.keepalive.decider import decide
+from ssi.node.services.keepalive.record import keep_record
 from ssi.node.userland.launcher import Launcher
 
 
@@ -25,25 +25,25 @@ class InitServices:
     def __init__(
         self, cluster: Cluster, launcher: Launcher, console: str, lineages: Lineages
     ) -> None:
-        jobs = Jobs(cluster, launcher, console)
-        self.executor = Executor(cluster, jobs, lineages)
-        self._keepalive = keepalive.Executor(cluster, launcher, lineages)
-        self._decider = Decider(cluster, lineages)
-        self._record = Record(cluster)
         self._cluster = cluster
-        self._events = Events(cluster, jobs)
-        self._keys = CtrlAltDel(cluster, jobs)
+        self._lineages = lineages
+        self._jobs = Jobs(cluster, launcher, console)
+        self.executor = Executor(cluster, self._jobs, lineages)
+        self._keepalive = keepalive.Executor(cluster, launcher, lineages)
 
     async def run(self) -> None:
         """Serve until cancelled; running jobs survive the cancellation."""
+        cluster, jobs = self._cluster, self._jobs
         async with asyncio.TaskGroup() as group:
-            group.create_task(auto_restart("inittab.ssi", lambda: begin(self._cluster)))
+            group.create_task(auto_restart("inittab.ssi", lambda: begin(cluster)))
             group.create_task(self.executor.run())
-            group.create_task(auto_restart("rc.nodeup and rc.nodedown", self._events.run))
-            group.create_task(auto_restart("ctrl-alt-del", self._keys.run))
+            group.create_task(
+                auto_restart("rc.nodeup and rc.nodedown", lambda: follow_events(cluster, jobs))
+            )
+            group.create_task(auto_restart("ctrl-alt-del", lambda: follow_keys(cluster, jobs)))
             group.create_task(self._keepalive.run())
-            group.create_task(self._decider.run())
-            group.create_task(auto_restart("keepalive's record", self._record.run))
+            group.create_task(decide(cluster, self._lineages))
+            group.create_task(auto_restart("keepalive's record", lambda: keep_record(cluster)))
 
     async def close(self) -> None:
         """Stop all jobs of init and keepalive; return when the jobs have ended."""

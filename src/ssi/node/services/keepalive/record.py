@@ -9,8 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Callable
-from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
@@ -25,6 +23,7 @@ from ssi.node.userland.root import SYSROOT
 logger = logging.getLogger(__name__)
 
 FILE = "etc/keepalive.d/keepalive.data"
+PATH = SYSROOT / FILE
 AGAIN_S = 5.0
 VERSION = 1
 
@@ -47,61 +46,52 @@ def parse_record(data: bytes) -> Keepalive:
     return wire.load(Keepalive, message)
 
 
-def _read(path: Path) -> Keepalive:
+def _read() -> Keepalive:
     try:
-        return parse_record(read_bytes(path))
+        return parse_record(read_bytes(PATH))
     except FileNotFoundError:
         return Keepalive()
     except ProtocolError as error:
-        bad = path.with_suffix(".bad")
-        path.rename(bad)
+        bad = PATH.with_suffix(".bad")
+        PATH.rename(bad)
         logger.error(
             "/%s: %s: nothing is registered; the file is kept as %s", FILE, error, bad.name
         )
         return Keepalive()
 
 
-def _write(path: Path, message: Message) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    partial = path.with_suffix(".new")
+def _write(keepalive: Keepalive) -> None:
+    PATH.parent.mkdir(parents=True, exist_ok=True)
+    partial = PATH.with_suffix(".new")
     with partial.open("wb") as file:
-        file.write(wire.encode(message))
+        file.write(wire.encode(render_record(keepalive)))
         file.flush()
         os.fsync(file.fileno())
-    partial.replace(path)
+    partial.replace(PATH)
 
 
-class Record:
-    """Reads the file once in the life of the cluster, and writes the file."""
+async def keep_record(cluster: Cluster) -> None:
+    """Read the file once in the life of the cluster, and write each change; until cancelled."""
 
-    def __init__(self, cluster: Cluster, root: Path = SYSROOT) -> None:
-        self._cluster = cluster
-        self._path = root / FILE
+    def is_due() -> bool:
+        now = cluster.state.keepalive
+        ours = cluster.state.view.init_node == cluster.node
+        return ours and (not now.revision or now.saved < now.revision)
 
-    def _is_due(self) -> bool:
-        state = self._cluster.state
-        if state.view.init_node != self._cluster.node:
-            return False
-        return not state.keepalive.revision or state.keepalive.saved < state.keepalive.revision
+    while True:
+        await cluster.changes.wait_for(is_due)
+        try:
+            await _serve(cluster, cluster.state.keepalive)
+        except OSError as error:
+            logger.error("/%s: %s", FILE, error.strerror)
+            await asyncio.sleep(AGAIN_S)
 
-    async def run(self) -> None:
-        """Serve until cancelled."""
-        while True:
-            await self._cluster.changes.wait_for(self._is_due)
-            try:
-                await self._serve(self._cluster.state.keepalive)
-            except OSError as error:
-                logger.error("/%s: %s", FILE, error.strerror)
-                await asyncio.sleep(AGAIN_S)
 
-    async def _serve(self, keepalive: Keepalive) -> None:
-        if not keepalive.revision:
-            self._cluster.propose(Load(await by_own_thread(lambda: _read(self._path))))
-            await self._wait_for(lambda now: bool(now.revision))
-            return
-        await by_own_thread(lambda: _write(self._path, render_record(keepalive)))
-        self._cluster.propose(Saved(keepalive.revision))
-        await self._wait_for(lambda now: now.saved >= keepalive.revision)
-
-    async def _wait_for(self, true: Callable[[Keepalive], bool]) -> None:
-        await self._cluster.changes.wait_for(lambda: true(self._cluster.state.keepalive))
+async def _serve(cluster: Cluster, keepalive: Keepalive) -> None:
+    if not keepalive.revision:
+        cluster.propose(Load(await by_own_thread(_read)))
+        await cluster.changes.wait_for(lambda: bool(cluster.state.keepalive.revision))
+        return
+    await by_own_thread(lambda: _write(keepalive))
+    cluster.propose(Saved(keepalive.revision))
+    await cluster.changes.wait_for(lambda: cluster.state.keepalive.saved >= keepalive.revision)
