@@ -31,21 +31,6 @@ PREFIX = "entry."
 """The prefix of the executor's job keys."""
 
 
-class Respawns:
-    """The start times of an entry, to detect an entry that respawns too fast."""
-
-    def __init__(self) -> None:
-        self._times: collections.deque[float] = collections.deque(maxlen=FAST)
-
-    def start(self, now_s: float) -> float:
-        """Note a start; return how long to delay the start."""
-        too_fast = len(self._times) == FAST and now_s - self._times[0] < FAST_S
-        if too_fast:
-            self._times.clear()
-        self._times.append(now_s)
-        return PAUSE_S if too_fast else 0.0
-
-
 @dataclasses.dataclass(slots=True, eq=False)
 class _Run:
     """One key that is run, has ended and is remembered, or is being stopped."""
@@ -63,15 +48,14 @@ class Executor:
 
     def __init__(self, cluster: Cluster, jobs: Jobs, lineages: Lineages) -> None:
         self.changes = Changes()
-        """Notified when a job has ended."""
+        """Notified when a job has ended, and when the replicated state has changed."""
         self._cluster = cluster
         self._jobs = jobs
         self._lineages = lineages
         self._rc = Rc(cluster, jobs, lineages)
         self._runs: dict[str, _Run] = {}
-        self._again = asyncio.Event()
         self._closed = False
-        cluster.on_change.append(lambda *_: self._again.set())
+        cluster.on_change.append(lambda *_: self.changes.notify())
 
     @property
     def idle(self) -> bool:
@@ -85,14 +69,13 @@ class Executor:
         async with asyncio.TaskGroup() as group:
             self._adopt(group)
             while True:
-                self._again.clear()
                 self._reconcile(group)
-                await self._again.wait()
+                await self.changes.wait()
 
     async def close(self) -> None:
         """Stop all jobs, and start no more; return when the jobs have ended."""
         self._closed = True
-        self._again.set()
+        self.changes.notify()
         await self.changes.wait_for(lambda: self.idle)
 
     def _tasks(self) -> Mapping[str, Task]:
@@ -155,7 +138,6 @@ class Executor:
             await self._rc.end(key.removeprefix(PREFIX + SERVICE))
         self._jobs.forget(key)
         del self._runs[key]
-        self._again.set()
         self.changes.notify()
 
     async def _run_once(self, key: str, task: Task, mark: Mark | None) -> None:
@@ -166,15 +148,18 @@ class Executor:
         self.changes.notify()
 
     async def _respawn(self, key: str, task: Task, mark: Mark | None) -> None:
-        respawns = Respawns()
+        starts_s: collections.deque[float] = collections.deque(maxlen=FAST)
         loop = asyncio.get_running_loop()
         while True:
-            if pause_s := respawns.start(loop.time()):
+            now_s = loop.time()
+            if len(starts_s) == FAST and now_s - starts_s[0] < FAST_S:
                 logger.error(
                     "entry %s ends as soon as it begins: %d starts in %.0f s, again in %.0f s",
-                    task.entry.id, FAST, FAST_S, pause_s,
+                    task.entry.id, FAST, FAST_S, PAUSE_S,
                 )  # fmt: skip
-                await asyncio.sleep(pause_s)
+                starts_s.clear()
+                await asyncio.sleep(PAUSE_S)
+            starts_s.append(now_s)
             status = await self._jobs.run_entry(key, task.entry, mark)
             logger.info("entry %s ended with status %d", task.entry.id, status)
             self._jobs.forget(key)

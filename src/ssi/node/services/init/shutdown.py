@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable
 from ssi.common.addresses import node_name
 from ssi.common.hostmessages import LeaveCluster, PhaseReached
 from ssi.node.base.hostline import HostLine
-from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import How, Phase, SetPhase, SetShutdown, Shutdown
 from ssi.node.cluster.state.services import are_held
@@ -119,8 +118,8 @@ class ShutdownDriver:
 
     async def _wait_time(self, shutdown: Shutdown) -> bool:
         """Wait until `shutdown` is due; False if the shutdown was cancelled or changed."""
-        changed = self._cluster.changes.wait_for(lambda: self._shutdown != shutdown)
-        return not await wait_at_most(max(0.0, shutdown.time - time.time()), changed)
+        changes, left_s = self._cluster.changes, max(0.0, shutdown.time - time.time())
+        return not await changes.wait_within(left_s, lambda: self._shutdown != shutdown)
 
     async def _enter_phase(self, phase: Phase) -> None:
         self._cluster.propose(SetPhase(phase))
@@ -148,11 +147,7 @@ class ShutdownDriver:
         )
 
     async def _wait_stopped(self, stopped: Callable[[], bool]) -> None:
-        try:
-            async with asyncio.timeout(STOPPING_S):
-                while not stopped():
-                    await _wait_either(self._cluster.changes.wait(), self._executor.changes.wait())
-        except TimeoutError:
+        if not await self._executor.changes.wait_within(STOPPING_S, stopped):
             logger.warning("services or entries for the shutdown take over %.0f s", STOPPING_S)
 
     # -- following the host ------------------------------------------------------------------------
@@ -164,10 +159,10 @@ class ShutdownDriver:
             shutdown = Shutdown(How.POWEROFF, time.time(), "the host", "", Phase.STOPPING)
             self._cluster.propose(SetShutdown(shutdown))
         changes = self._cluster.changes
-        agreed = changes.wait_for(lambda: self._phase in {Phase.STOPPING, Phase.LEAVING})
-        if not await wait_at_most(AGREE_S, agreed):
+        begun = {Phase.STOPPING, Phase.LEAVING}
+        if not await changes.wait_within(AGREE_S, lambda: self._phase in begun):
             logger.warning("nothing is agreed on in %.0f s: this node leaves by itself", AGREE_S)
-        elif not await wait_at_most(STOPPING_S + AGREE_S, changes.wait_for(self._leaves)):
+        elif not await changes.wait_within(STOPPING_S + AGREE_S, self._leaves):
             logger.warning("the other nodes do not go on: this node leaves by itself")
 
     # -- warnings --------------------------------------------------------------------------------
@@ -190,18 +185,8 @@ class ShutdownDriver:
         while is_same():
             now_s = time.time()
             self._wall(describe(shutdown, now_s))
-            until_s = next_warning(shutdown.time, now_s) if shutdown.time > now_s else None
-            changed = self._cluster.changes.wait_for(lambda: not is_same())
-            await wait_at_most(until_s and until_s - now_s, changed)
+            pause_s = next_warning(shutdown.time, now_s) - now_s if shutdown.time > now_s else None
+            await self._cluster.changes.wait_within(pause_s, lambda: not is_same())
 
     def _wall(self, text: str) -> None:
         wall(node_name(self._cluster.node), text)
-
-
-async def _wait_either(*waits: Awaitable[None]) -> None:
-    tasks = [asyncio.ensure_future(wait) for wait in waits]
-    try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in tasks:
-            task.cancel()
