@@ -18,7 +18,6 @@ from ssi.node.process.lineages import Lineages
 from ssi.node.services.init.jobs import TERM_S, Jobs
 from ssi.node.services.init.plan import Task, lineage_of, list_lasting, list_tasks
 from ssi.node.services.init.rc import Rc
-from ssi.node.services.init.strays import end_strays
 
 logger = logging.getLogger(__name__)
 
@@ -51,7 +50,6 @@ class Executor:
         """Notified when a job has ended, and when the replicated state has changed."""
         self._cluster = cluster
         self._jobs = jobs
-        self._lineages = lineages
         self._rc = Rc(cluster, jobs, lineages)
         self._runs: dict[str, _Run] = {}
         self._closed = False
@@ -122,7 +120,7 @@ class Executor:
         if task.is_exclusive:
             mark = Mark(lineage_of(task.entry.id), self._cluster.node, floats=True)
             if key not in self._jobs.find():
-                await end_strays(self._cluster, self._lineages, task, timeout_s=TERM_S)
+                await self._rc.end_strays(task, timeout_s=TERM_S)
         if task.respawns:
             await self._respawn(key, task, mark)
         else:

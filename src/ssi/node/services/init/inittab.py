@@ -31,13 +31,13 @@ def _read(path: Path) -> bytes:
         return file.read(LIMIT + 1)
 
 
-async def read_inittab(root: Path = SYSROOT) -> Inittab:
+async def read_inittab() -> Inittab:
     """Return the file's entries; without the file, a login on each console. Raises SsiError."""
     try:
         # In a thread: while locks are recovered, the root lets its readers wait.
         async with asyncio.timeout(TIMEOUT_S):
-            data = await asyncio.to_thread(_read, root / FILE)
-            known = await asyncio.to_thread(list_known, root)
+            data = await asyncio.to_thread(_read, SYSROOT / FILE)
+            known = await asyncio.to_thread(list_known, SYSROOT)
     except FileNotFoundError:
         return parse_inittab(CONSOLE)
     except TimeoutError as error:

@@ -13,18 +13,17 @@ from ssi.common.errors import SsiError
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import is_service
 from ssi.node.cluster.state.services import MAX_SERVICES, Service, SetInstalled
-from ssi.node.services.init.scripts import update_scripts
+from ssi.node.services.init.scripts import LEVELS, update_scripts
 from ssi.node.userland.root import SYSROOT
 
 logger = logging.getLogger(__name__)
 
-LEVELS = "2345"
 TIMEOUT_S = 30.0
 
 _LINK = re.compile(r"S(\d\d)(.+)")
 
 
-def find_services(root: Path = SYSROOT) -> tuple[Service, ...]:
+def find_services(root: Path) -> tuple[Service, ...]:
     """Return the services that are enabled in `root`, in the order in which they start."""
     levels: dict[str, str] = {}
     orders: dict[str, str] = {}

@@ -9,13 +9,13 @@ the next node to run the service waits for the release.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import PREFIX, Claim, Hold, Release, is_free
 from ssi.node.process.lineages import Choice, Lineages
 from ssi.node.services.init.jobs import PATH, Jobs
 from ssi.node.services.init.plan import Task, lineage_of, list_tasks
-from ssi.node.services.init.strays import end_strays
 
 END_S = 30.0
 """From SIGTERM to SIGKILL, for the processes that a service's script has left."""
@@ -68,10 +68,24 @@ class Rc:
             self._cluster.propose(Hold(self._claim(name)))
         await self._cluster.changes.wait_for(lambda: self._may_start(task))
         if task.is_exclusive and key not in self._jobs.find():
-            await end_strays(self._cluster, self._lineages, task, timeout_s=END_S)
+            await self.end_strays(task, timeout_s=END_S)
         async with self._turn:
             await self._run(key, name, "start")
         await asyncio.Event().wait()
+
+    async def end_strays(self, task: Task, *, timeout_s: float) -> None:
+        """End the processes of a service or an entry that have outlived the node that started them.
+
+        The processes of other nodes that are to run `task` stay.
+        """
+        own, view, entry = self._cluster.node, self._cluster.state.view, task.entry
+        meant = {node for node in view.members if entry.is_for(node, view.init_node)}
+        spared = tuple(sorted(meant - {own}))
+        choice = Choice(lineage_of(entry.id), floats=not task.is_service, spared=spared)
+        # A package's installation may have started the service here a moment ago.
+        here = dataclasses.replace(choice, spared=(*spared, own))
+        choices = {**self._lineages.everywhere(choice), own: here}
+        await self._lineages.end(choices, f"entry {entry.id}", timeout_s=timeout_s)
 
     def _may_start(self, task: Task) -> bool:
         state = self._cluster.state

@@ -108,14 +108,11 @@ def _render_word(word: str) -> str:
     """Return a word of a command for the shell; systemd replaces variables in it, and no more."""
     if re.fullmatch(r"\$\w+", word):
         return word  # split into several words, as by systemd
-    parts = re.split(r"(\$\$|\$\{\w+\})", word)
-    if len(parts) == 1:
+    if not re.search(r"\$\$|\$\{\w+\}", word):
         return shlex.quote(word)
-    quoted = (re.sub(r'([\\"$`])', r"\\\1", part) for part in parts)
-    return '"' + "".join(
-        {"$$": r"\$"}.get(part, part) if index % 2 else text
-        for index, (part, text) in enumerate(zip(parts, quoted, strict=True))
-    ) + '"'  # fmt: skip
+    # ${NAME} is left to the shell; $$ is one dollar sign.
+    text = re.sub(r'(\$\{\w+\})|\$\$|[\\"$`]', lambda found: found[1] or "\\" + found[0][0], word)
+    return f'"{text}"'
 
 
 def _render_command(value: str) -> str:
