@@ -36,14 +36,8 @@ def find_account(user: str, group: str = "", root: Path = SYSROOT) -> Account:
     `user` and `group` may be numbers.
     """
     groups = list(_list_lines(root / "etc/group", 4))
-    found = next(
-        (
-            fields
-            for fields in _list_lines(root / "etc/passwd", 7)
-            if user in {fields[0], fields[2]}
-        ),
-        None,
-    )
+    lines = _list_lines(root / "etc/passwd", 7)
+    found = next((fields for fields in lines if user in {fields[0], fields[2]}), None)
     if found is None:
         raise SsiError(f"there is no user {user!r}", hint="/etc/passwd lists the users")
     name, uid, gid, home = found[0], int(found[2]), int(found[3]), found[5]

@@ -160,7 +160,5 @@ def _make_group(values: Mapping[str, Any], members: tuple[Member, ...]) -> Group
 def _make_program(values: dict[str, Any]) -> Program:
     if "path" not in values:
         raise UsageError("the file names no program", hint="path = /usr/sbin/...")
-    program = Program("", **values)
-    if program.log:
-        return program
-    return dataclasses.replace(program, log=f"{LOGS}/{program.path.rpartition('/')[2]}.log")
+    values.setdefault("log", f"{LOGS}/{values['path'].rpartition('/')[2]}.log")
+    return Program("", **values)

@@ -12,11 +12,12 @@ from collections.abc import Callable
 
 from ssi.node.base.processes import PARENT, START, is_ending, read_stat, start_of
 from ssi.node.base.smallfiles import closing_fd
-from ssi.node.base.waiting import by_own_thread, wait_readable
+from ssi.node.base.waiting import wait_readable
 from ssi.node.process.lineages import Choice, list_chosen
 
 
-def _find_daemon(choice: Choice) -> int | None:
+def find_daemon(choice: Choice) -> int | None:
+    """Return the lineage's oldest process whose parent is not one of the lineage's processes."""
     lineage = {}
     for pid in list_chosen(choice):
         with contextlib.suppress(OSError):
@@ -24,11 +25,6 @@ def _find_daemon(choice: Choice) -> int | None:
                 lineage[pid] = read_stat(pid)
     eldest = [pid for pid, fields in lineage.items() if int(fields[PARENT]) not in lineage]
     return min(eldest, key=lambda pid: int(lineage[pid][START]), default=None)
-
-
-async def find_daemon(choice: Choice) -> int | None:
-    """Return the lineage's oldest process whose parent is not one of the lineage's processes."""
-    return await by_own_thread(lambda: _find_daemon(choice))
 
 
 async def wait_process(pid: int, start_time: int) -> None:

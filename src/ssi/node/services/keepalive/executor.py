@@ -38,7 +38,7 @@ class Executor:
         self._closed = True
         for run, task in self._runs.values():
             run.closed = True
-            if not run.is_registered:
+            if run.slot is None:
                 task.cancel()
         self._cluster.changes.notify()
         if self._runs:

@@ -90,13 +90,8 @@ def _is_due(keepalive: Keepalive, slot: Slot, view: View) -> bool:
     if slot.is_held(view) or slot.state in ENDS or slot.state is SlotState.DOWN:
         return False
     # A group that is being ended restarts as a whole.
-    return not any(
-        mate.is_held(view) and _is_leaving(mate, view) for mate in keepalive.mates_of(slot)
-    )
-
-
-def _is_leaving(slot: Slot, view: View) -> bool:
-    return slot.state in ENDS or slot.node not in view.members
+    held = (mate for mate in keepalive.mates_of(slot) if mate.is_held(view))
+    return not any(mate.state in ENDS or mate.node not in view.members for mate in held)
 
 
 def _count_programs(state: State) -> dict[int, int]:

@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.errors import SsiError, TimedOut
@@ -18,7 +16,6 @@ from ssi.node.services.keepalive.record import FILE
 TIMEOUT_S = 10.0
 ENDS_S = 10.0
 """The time that a program may take to end, in addition to its term_wait."""
-
 
 STARTS_S = 5.0
 
@@ -58,8 +55,7 @@ class Registry:
         names = {program.name for program in programs}
         if found := [slot.number for slot in self.now.slots if slot.program in names]:
             # The user's next command finds the program running, if a node can run the program.
-            with contextlib.suppress(TimedOut):
-                await self._wait_for(lambda now: _have_started(now, names), "", timeout_s=STARTS_S)
+            await self._cluster.changes.wait_within(STARTS_S, lambda: self._have_started(names))
             return tuple(found)
         raise SsiError("another caller has registered at the same moment", hint="try again")
 
@@ -104,12 +100,9 @@ class Registry:
     async def _wait_for(
         self, true: Callable[[Keepalive], bool], else_: str, timeout_s: float = TIMEOUT_S
     ) -> None:
-        try:
-            async with asyncio.timeout(timeout_s):
-                await self._cluster.changes.wait_for(lambda: true(self.now))
-        except TimeoutError as error:
-            raise TimedOut(f"{else_} after {timeout_s:.0f} s") from error
+        if not await self._cluster.changes.wait_within(timeout_s, lambda: true(self.now)):
+            raise TimedOut(f"{else_} after {timeout_s:.0f} s")
 
-
-def _have_started(now: Keepalive, names: Collection[str]) -> bool:
-    return all(slot.state is not SlotState.START for slot in now.slots if slot.program in names)
+    def _have_started(self, names: Collection[str]) -> bool:
+        slots = (slot for slot in self.now.slots if slot.program in names)
+        return all(slot.state is not SlotState.START for slot in slots)

@@ -89,19 +89,14 @@ class Run:
         """Whether the node leaves, so that the program has to end."""
 
     @property
-    def _slot(self) -> Slot | None:
-        """The run's slot, None if the program has been deregistered."""
+    def slot(self) -> Slot | None:
+        """The run's slot; None for a deregistered program, which runs on unmanaged."""
         return self._cluster.state.keepalive.find_run(self._number)
-
-    @property
-    def is_registered(self) -> bool:
-        """Whether the program is still registered; a deregistered program runs on unmanaged."""
-        return self._slot is not None
 
     async def follow(self) -> None:
         """Start the program unless it is running, and follow the program to its end."""
         state = await self._cluster.wait_known()
-        slot = self._slot
+        slot = self.slot
         if slot is None:
             await self._launcher.wait(self._key)
             self._launcher.forget(self._key)
@@ -112,9 +107,11 @@ class Run:
         if status is None:
             status = await self._watch(program)
         await self._cluster.wait_known()
-        if self._slot and not await self._hand_over(status):
+        if self.slot and not await self._hand_over(status):
             await self._end_lineage(program)
-            await self._report_end(program, status)
+            logger.info("%s has ended with status %d", program.path, status)
+            self._cluster.propose(Ended(self._number, status, time.time(), left=self._wanted_end))
+            await self._cluster.changes.wait_for(self._is_over)
         self._launcher.forget(self._key)
 
     @property
@@ -177,7 +174,7 @@ class Run:
         try:
             # If all ssids died now, their successors would know that this node holds the slot.
             await self._cluster.wait_shared()
-            if self._slot is None or self._must_end():
+            if self.slot is None or self._must_end():
                 self._wanted_end = True
                 return 0
             environment = {
@@ -211,7 +208,7 @@ class Run:
         state = self._cluster.known
         if self.closed:
             return True
-        if state is None or (slot := self._slot) is None:
+        if state is None or (slot := self.slot) is None:
             return False
         up = state.view.state_of(self._cluster.node) is NodeState.UP
         return slot.state in ENDS or not up or not is_time(state)
@@ -245,7 +242,7 @@ class Run:
             may_continue = status == 0 or self._state is SlotState.DAEMONIZE
             if not may_continue or self._wanted_end or time.monotonic() > until:
                 return status
-            heir = await find_daemon(self._local_choice)
+            heir = await by_own_thread(functools.partial(find_daemon, self._local_choice))
             if heir is None:
                 return status
             self._note(heir, SlotState.DAEMONIZE)
@@ -280,12 +277,7 @@ class Run:
         await self._cluster.changes.wait_for(self._is_over)
         return True
 
-    async def _report_end(self, program: Program, status: int) -> None:
-        logger.info("%s has ended with status %d", program.path, status)
-        self._cluster.propose(Ended(self._number, status, time.time(), left=self._wanted_end))
-        await self._cluster.changes.wait_for(self._is_over)
-
     def _is_over(self) -> bool:
         """Return whether the replicated state says that the run is over."""
-        slot = self._slot
+        slot = self.slot
         return self.closed or (self._cluster.known is not None and not (slot and slot.boot))
