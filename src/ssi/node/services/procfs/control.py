@@ -98,29 +98,29 @@ class Control:
         except (UnicodeDecodeError, UsageError) as error:
             raise OSError(errno.EINVAL, "no node") from error
         key = place.pid, request.pid
-        start_time = self._begun.get(key)
-        if start_time is None or start_time.target != target:
+        begun = self._begun.get(key)
+        if begun is None or begun.target != target:
             caller = read_caller(request.pid)
             task = asyncio.create_task(self._moves.move(place.pid, target, caller))
-            self._begun[key] = start_time = _Begun(target, task)
-            task.add_done_callback(lambda _: self._end(key, start_time))
+            self._begun[key] = begun = _Begun(target, task)
+            task.add_done_callback(lambda _: self._end(key, begun))
         try:
-            await asyncio.shield(start_time.task)
+            await asyncio.shield(begun.task)
         except SsiError as error:
-            self._forget(key, start_time)
+            self._forget(key, begun)
             raise _as_os_error(error) from error
         return fuse.pack_written(len(data))
 
-    def _end(self, key: tuple[int, int], start_time: _Begun) -> None:
+    def _end(self, key: tuple[int, int], begun: _Begun) -> None:
         """Keep a failed move for the restarted write, which can see a success by itself."""
-        if start_time.task.cancelled() or not start_time.task.exception():
-            self._forget(key, start_time)
+        if begun.task.cancelled() or not begun.task.exception():
+            self._forget(key, begun)
         else:
             loop = asyncio.get_running_loop()
-            loop.call_later(REMEMBERED_S, lambda: self._forget(key, start_time))
+            loop.call_later(REMEMBERED_S, lambda: self._forget(key, begun))
 
-    def _forget(self, key: tuple[int, int], start_time: _Begun) -> None:
-        if self._begun.get(key) is start_time:
+    def _forget(self, key: tuple[int, int], begun: _Begun) -> None:
+        if self._begun.get(key) is begun:
             del self._begun[key]
 
 

@@ -7,7 +7,6 @@ import asyncio
 import errno
 import os
 import stat
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
 
@@ -76,31 +75,25 @@ async def answer_file(request: ReadFile, call: Call) -> int:
     return 0
 
 
-class Files:
-    """Asks for files."""
+async def ask_file(ics: Ics, node: int, place: Place, uid: int) -> bytes:
+    """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
+    data = bytearray()
+    try:
+        async with asyncio.timeout(TIMEOUT_S), ics.call(node, ReadFile(place.node, uid)) as stream:
+            stream.finish()
+            while (part := await stream.receive(Piece)) and len(data) <= MAX_FILE:
+                data += part.data
+            number = await stream.answer()
+    except (TimedOut, TimeoutError) as error:
+        raise OSError(errno.ETIMEDOUT, "no answer") from error
+    except SsiError as error:
+        raise OSError(errno.ESRCH, str(error)) from error
+    if number:
+        raise OSError(number, os.strerror(number))
+    return bytes(data)
 
-    def __init__(self, ics: Ics) -> None:
-        self._ics = ics
 
-    async def list(self, node: int, place: Place, uid: int) -> Sequence[str]:
-        """Return the names in a directory; raises OSError."""
-        data = await self.read(node, place, uid)
-        return data.decode(errors="surrogateescape").split("\n") if data else []
-
-    async def read(self, node: int, place: Place, uid: int) -> bytes:
-        """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
-        data = bytearray()
-        request = ReadFile(place.node, uid)
-        try:
-            async with asyncio.timeout(TIMEOUT_S), self._ics.call(node, request) as stream:
-                stream.finish()
-                while (part := await stream.receive(Piece)) and len(data) <= MAX_FILE:
-                    data += part.data
-                number = await stream.answer()
-        except (TimedOut, TimeoutError) as error:
-            raise OSError(errno.ETIMEDOUT, "no answer") from error
-        except SsiError as error:
-            raise OSError(errno.ESRCH, str(error)) from error
-        if number:
-            raise OSError(number, os.strerror(number))
-        return bytes(data)
+async def ask_names(ics: Ics, node: int, place: Place, uid: int) -> list[str]:
+    """Return the names in a directory, as `ask_file` reads it."""
+    data = await ask_file(ics, node, place, uid)
+    return data.decode(errors="surrogateescape").split("\n") if data else []

@@ -11,6 +11,7 @@ import errno
 import hashlib
 import stat
 
+from ssi.node.base.pids import MOST
 from ssi.node.objects.ipc.tables import TABLES
 from ssi.node.objects.mount import CONTROL
 
@@ -61,8 +62,6 @@ SYSVIPC = "sysvipc"
 _OF_ALL = (*SYSTEM, SYSVIPC, *TABLES)
 
 NUMBERS = 1 << 24
-MOST = 1 << 22
-"""More than any PID."""
 
 _FOREIGN, _SYSTEM, _LOCAL, _CONTROL = 1, 2, 3, 4
 _KIND = 60

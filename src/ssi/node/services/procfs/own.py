@@ -17,7 +17,7 @@ from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import list_pids
 from ssi.node.cluster.ics.server import Call
 from ssi.node.process.location import Locator
-from ssi.node.services.procfs.rows import NO_MEMORY, ListRows, Memory, Report, Row, Rows, mask_stat
+from ssi.node.services.procfs.rows import ListRows, Memory, Report, Row, Rows, boot_time, mask_stat
 
 logger = logging.getLogger(__name__)
 
@@ -130,24 +130,11 @@ class Own:
                 await call.send(Rows(part))
                 part, size = [], 0
         gone = [pid for pid, number in self._gone.items() if number > since and not whole]
-        booted = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-        return Report(part, self._life, self._number, whole, gone, booted)
-
-    def _rest_later(self) -> None:
-        if self._resting:
-            self._resting.cancel()
-        self._resting = asyncio.get_running_loop().call_later(QUIET_S, self._rest)
+        return Report(part, self._life, self._number, whole, gone, boot_time())
 
     def _rest(self) -> None:
         for watched in self._watched.values():
             watched.close()
-
-    def close(self) -> None:
-        """Stop watching all processes."""
-        if self._resting:
-            self._resting.cancel()
-        for pid in list(self._watched):
-            self._drop(pid)
 
     async def scan(self, missed: int = 0) -> None:
         """Scan the processes for changes; a recent scan will do unless it lacks `missed`."""
@@ -161,7 +148,9 @@ class Own:
             for pid in self._watched.keys() - pids:
                 self._drop(pid)
             await self._make_rows(self._find_changed(pids))
-            self._rest_later()
+            if self._resting:
+                self._resting.cancel()
+            self._resting = asyncio.get_running_loop().call_later(QUIET_S, self._rest)
             self._scanned = time.monotonic()
 
     def _find_changed(self, pids: Collection[int]) -> Mapping[int, tuple[str, str]]:
@@ -195,7 +184,7 @@ class Own:
         memories = await self._read_memories(changed) if changed else {}
         for pid, texts in changed.items():
             watched = self._watched[pid]
-            before = watched.row.memory if watched.row else NO_MEMORY
+            before = watched.row.memory if watched.row else Memory()
             terminal = self._locator.terminals.get(pid)
             try:
                 watched.row = Row(

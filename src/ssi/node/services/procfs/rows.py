@@ -4,7 +4,8 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Sequence
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Natural, Record
@@ -39,10 +40,9 @@ def mask_stat(stat: str, terminal: int | None = None) -> str:
     return f"{head} {' '.join(fields)}\n"
 
 
-def parse_status(status: str) -> Mapping[str, str]:
-    """Return the fields of a status by name."""
-    pairs = (line.partition(":") for line in status.splitlines())
-    return {name: value.strip() for name, _, value in pairs}
+def boot_time() -> float:
+    """Return when this node was booted, as a Unix time."""
+    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -54,9 +54,6 @@ class Memory:
     uid: Uid = 0
     gid: Uid = 0
     """The owner is root if the process must not be inspected."""
-
-
-NO_MEMORY = Memory()
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -109,7 +106,8 @@ class Row:
         return f"{head} {' '.join(fields)}\n"
 
     def _statm(self) -> str:
-        fields = parse_status(self.status)
+        pairs = (line.partition(":") for line in self.status.splitlines())
+        fields = {name: value for name, _, value in pairs}
 
         def pages(*names: str) -> int:
             words = [fields.get(name, "0").split()[0] for name in names]

@@ -141,9 +141,9 @@ async def answer_system(_request: ReadSystem, _call: Call) -> Mapping[str, str]:
 class System:
     """The four files, all of one moment; and the files of sysvipc."""
 
-    def __init__(self, table: Table, sysvipc: Sysvipc, ics: Ics) -> None:
+    def __init__(self, table: Table, ics: Ics) -> None:
         self._table = table
-        self._sysvipc = sysvipc
+        self._sysvipc = Sysvipc(lambda: table.others, ics)
         self._ics = ics
         self._known: dict[int, Mapping[str, str]] = {}
         self._made = 0.0

@@ -13,7 +13,7 @@ from ssi.common.errors import SsiError
 from ssi.node.base.processes import HZ
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.services.procfs.rows import ListRows, Report, Row, Rows
+from ssi.node.services.procfs.rows import ListRows, Row, Rows, boot_time
 
 logger = logging.getLogger(__name__)
 
@@ -34,19 +34,16 @@ class _Known:
     rows: dict[int, Row] = dataclasses.field(default_factory=dict)
 
 
-def _booted() -> float:
-    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
 OnChange = Callable[[Collection[int]], Awaitable[None]]
 
 
 class Table:
     """All rows of the living nodes but this one."""
 
-    def __init__(self, cluster: Cluster, ics: Ics) -> None:
+    def __init__(self, cluster: Cluster, ics: Ics, on_change: OnChange) -> None:
         self._cluster = cluster
         self._ics = ics
+        self._on_change = on_change
         self._known: dict[int, _Known] = {}
         self._asked = 0.0
         self._refreshing: asyncio.Task[None] | None = None
@@ -73,18 +70,18 @@ class Table:
 
     def shift_of(self, node: int) -> int:
         """Return by how many ticks `node` was booted after this one; negative for before."""
-        return round((self._known[node].booted - _booted()) * HZ)
+        return round((self._known[node].booted - boot_time()) * HZ)
 
-    async def refresh(self, on_change: OnChange) -> None:
+    async def refresh(self) -> None:
         """Update the table, and pass the changed PIDs to `on_change` before returning."""
         if self._refreshing is None:
             if time.monotonic() - self._asked < FRESH_S:
                 return
-            self._refreshing = self._begin_refresh(on_change, 0)
+            self._refreshing = self._begin_refresh(0)
         # A cancelled caller must not cancel the request that other callers wait for.
         await asyncio.shield(self._refreshing)
 
-    async def refresh_for(self, pid: int, on_change: OnChange) -> None:
+    async def refresh_for(self, pid: int) -> None:
         """Like `refresh`, but the table then has process `pid`, however young the process is.
 
         A program takes a PID file for stale if /proc lacks the PID.
@@ -93,18 +90,18 @@ class Table:
             await asyncio.shield(self._refreshing)
             await asyncio.sleep(0)  # lets _end_refresh run
         if not self.find(pid):
-            self._refreshing = self._begin_refresh(on_change, pid)
-        await self.refresh(on_change)
+            self._refreshing = self._begin_refresh(pid)
+        await self.refresh()
 
-    def _begin_refresh(self, on_change: OnChange, missed: int) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._ask_all(on_change, missed))
+    def _begin_refresh(self, missed: int) -> asyncio.Task[None]:
+        task = asyncio.create_task(self._ask_all(missed))
         task.add_done_callback(self._end_refresh)
         return task
 
     def _end_refresh(self, _: asyncio.Task[None]) -> None:
         self._refreshing = None
 
-    async def _ask_all(self, on_change: OnChange, missed: int) -> None:
+    async def _ask_all(self, missed: int) -> None:
         changed: set[int] = set()
         for node in self._known.keys() - self.others:
             changed |= self._known.pop(node).rows.keys()
@@ -112,7 +109,7 @@ class Table:
             changed |= set(found)
         self._asked = time.monotonic()
         if changed:
-            await on_change(changed)
+            await self._on_change(changed)
 
     async def _ask(self, node: int, missed: int) -> Collection[int]:
         """Ask one node; return the PIDs of the changed processes."""
@@ -124,19 +121,13 @@ class Table:
                 stream.finish()
                 while part := await stream.receive(Rows):
                     rows += part.rows
-                answer = await stream.answer()
-            return self._take(node, known, rows, answer)
+                report = await stream.answer()
         except (SsiError, TimeoutError) as error:
             reason = str(error) or f"no answer within {SILENT_S:.0f} s"
             logger.warning("node%d does not report its processes: %s", node, reason)
             return ()
-
-    def _take(self, node: int, known: _Known, parts: list[Row], report: Report) -> Collection[int]:
-        new = {row.pid: row for row in [*parts, *report.rows]}
-        gone = set(report.gone)
-        if report.whole:
-            gone = known.rows.keys() - new.keys()
-        changed = {pid for pid, row in new.items() if known.rows.get(pid) != row} | gone
+        new = {row.pid: row for row in [*rows, *report.rows]}
+        gone = known.rows.keys() - new.keys() if report.whole else set(report.gone)
         remaining = {pid: row for pid, row in known.rows.items() if pid not in gone}
         self._known[node] = _Known(report.life, report.number, report.booted, remaining | new)
-        return changed
+        return {pid for pid, row in new.items() if known.rows.get(pid) != row} | gone

@@ -9,20 +9,22 @@ import errno
 import os
 import stat
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID
 from ssi.node.base.fuse import Attributes, Entry, Op, Request
-from ssi.node.base.fusechannel import answer_by
+from ssi.node.base.fusechannel import Channel, answer_by
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import HZ
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics
 from ssi.node.objects.ipc.tables import TABLES
 from ssi.node.objects.mount import CONTROL
 from ssi.node.process.location import Locator
 from ssi.node.services.procfs.control import Control
-from ssi.node.services.procfs.files import Files
+from ssi.node.services.procfs.files import ask_file, ask_names
 from ssi.node.services.procfs.inodes import (
     CANTMOVE,
     DIRECTORY,
@@ -45,7 +47,7 @@ from ssi.node.services.procfs.inodes import (
     system_of,
 )
 from ssi.node.services.procfs.readings import Readings
-from ssi.node.services.procfs.rows import Row
+from ssi.node.services.procfs.rows import Row, boot_time
 from ssi.node.services.procfs.system import System
 from ssi.node.services.procfs.table import Table
 
@@ -62,19 +64,14 @@ SLOW_S = 1.0
 PIDS = 1 << 32
 """The offset of PID 0 in a listing of the root. The system's entries come before."""
 
-Notify = Callable[[list[bytes]], Awaitable[None]]
-
-
-def _read_environment(thread: int) -> bytes:
-    return Path(f"/proc/{thread}/environ").read_bytes()
-
 
 async def _wants_local(request: Request) -> bool:
     """Return whether the caller has opted out."""
     if not request.pid:
         return False
     # Another thread of the caller may keep the memory locked while the root is blocked.
-    reading = asyncio.get_running_loop().run_in_executor(None, _read_environment, request.pid)
+    environ = Path(f"/proc/{request.pid}/environ")
+    reading = asyncio.get_running_loop().run_in_executor(None, environ.read_bytes)
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(SLOW_S):
             return OPT_OUT in (await reading).split(b"\0")
@@ -85,23 +82,22 @@ class Tree:
     """Answers the kernel's requests."""
 
     def __init__(
-        self, table: Table, files: Files, system: System, locator: Locator,
-        control: Control, notify: Notify, *, restarted: bool,
-    ) -> None:  # fmt: skip
-        """`restarted`: the kernel may have cached an earlier ssid's answers."""
-        self._table = table
-        self._files = files
-        self._system = system
+        self, cluster: Cluster, ics: Ics, locator: Locator, control: Control, channel: Channel
+    ) -> None:
+        self._ics = ics
+        self._table = Table(cluster, ics, self._tell)
+        self._system = System(self._table, ics)
         self._locator = locator
         self._control = control
-        self._notify = notify
-        self._restarted = restarted
+        self._channel = channel
+        self._restarted = channel.restarted
+        """Whether the kernel may have cached an earlier ssid's answers."""
         self._readings = Readings()
         self._sizes: dict[Place, int] = {}
         """The sizes of the files of TABLE that the kernel may have cached."""
         self._modes: dict[str, int] = {}
         self._answer = answer_by({
-            Op.LOOKUP: self._answer_lookup, Op.GETATTR: self._answer_getattr,
+            Op.LOOKUP: self._answer_lookup, Op.GETATTR: self._stat,
             Op.READLINK: self._read_link, Op.READ: self._answer_read, Op.OPENDIR: self._open,
             Op.READDIRPLUS: self._list,
         })  # fmt: skip
@@ -120,9 +116,6 @@ class Tree:
             return fuse.pack_nothing(LONG_S)
         return (await self._look_up(request)).pack()
 
-    async def _answer_getattr(self, request: Request) -> bytes:
-        return fuse.pack_attributes(*await self._stat(request))
-
     async def _answer_read(self, request: Request) -> bytes:
         return await self._readings.read(request, lambda: self._read(request))
 
@@ -130,7 +123,7 @@ class Tree:
         place, node, _ = self._find(request.node)
         if place.name in {GOTO, CANTMOVE}:
             return link_of(place, request.pid)
-        return await self._files.read(node, place, request.uid)
+        return await ask_file(self._ics, node, place, request.uid)
 
     async def _open(self, request: Request) -> bytes:
         local = request.node == fuse.ROOT and await _wants_local(request)
@@ -142,9 +135,6 @@ class Tree:
         if pid in self._locator.arriving:
             return True
         return pid not in self._locator.hidden and Path(f"/proc/{pid}").exists()
-
-    async def _refresh(self) -> None:
-        await self._table.refresh(self._tell)
 
     def _find(self, number: int) -> tuple[Place, int, Row]:
         """Return the place with this number, and the node and row of its process."""
@@ -176,7 +166,7 @@ class Tree:
                     notices.append(fuse.pack_inval(place.node))
                     self._sizes.pop(place, None)
         self._restarted = False
-        await self._notify(notices)
+        await self._channel.notify(notices)
 
     # -- attributes ------------------------------------------------------------------------------
 
@@ -192,7 +182,6 @@ class Tree:
 
     def _foreign(self, place: Place, node: int, row: Row) -> Entry:
         """Return the entry for a place of a foreign process."""
-        began = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
         # Unlike the start time in stat, this time can be before this node's boot.
         ticks = row.start + self._table.shift_of(node)
         size, flags = 0, fuse.UNSIZED if stat.S_ISREG(place.mode) else 0
@@ -203,7 +192,7 @@ class Tree:
             size, flags, attributes_s = len(self._render(place, node, row)), 0, LONG_S
         attributes = Attributes(
             place.node, place.mode, size, row.memory.uid, row.memory.gid,
-            max(0, int(began + ticks / HZ)) * fuse.NANO, flags,
+            max(0, int(boot_time() + ticks / HZ)) * fuse.NANO, flags,
         )  # fmt: skip
         return Entry(attributes, name_s, attributes_s, row.start)
 
@@ -224,7 +213,7 @@ class Tree:
             # Only the process's node knows which descriptors, threads and namespaces exist.
             above = Place(place.pid, place.name)
             last = place.path.rpartition("/")[2]
-            if last not in await self._files.list(node, above, request.uid):
+            if last not in await ask_names(self._ics, node, above, request.uid):
                 raise FileNotFoundError(errno.ENOENT, name)
         return self._foreign(place, node, row)
 
@@ -241,25 +230,27 @@ class Tree:
         if self._is_local(pid):
             return self._local(name, 0.0 if pid in self._locator.arriving else SHORT_S)
         if RANGE <= pid <= MAX_PID:
-            await self._table.refresh_for(pid, self._tell)
+            await self._table.refresh_for(pid)
             found = self._table.find(pid)
             # While a body is starting, /proc shows its ghost.
             if found or self._locator.is_ghost(pid):
                 return self._foreign(Place(pid), *found) if found else self._local(name, 0.0)
         raise FileNotFoundError(errno.ENOENT, name)
 
-    async def _stat(self, request: Request) -> tuple[Attributes, float]:
+    async def _stat(self, request: Request) -> bytes:
         if request.node == fuse.ROOT:
-            return Attributes(fuse.ROOT, DIRECTORY), LONG_S
+            return fuse.pack_attributes(Attributes(fuse.ROOT, DIRECTORY), LONG_S)
         if name := system_of(request.node):
             mode = DIRECTORY if name == SYSVIPC else FILES
-            return Attributes(request.node, mode, mtime_ns=time.time_ns()), 0.0
+            return fuse.pack_attributes(
+                Attributes(request.node, mode, mtime_ns=time.time_ns()), 0.0
+            )
         place, node, row = self._find(request.node)
         if not place.name:
-            await self._refresh()
+            await self._table.refresh()
             place, node, row = self._find(request.node)
         entry = self._foreign(place, node, row)
-        return entry.attributes, entry.attributes_s
+        return fuse.pack_attributes(entry.attributes, entry.attributes_s)
 
     # -- content ---------------------------------------------------------------------------------
 
@@ -269,13 +260,13 @@ class Tree:
         place, node, row = self._find(request.node)
         if place.is_tabled:
             return self._render(place, node, row)
-        return await self._files.read(node, place, request.uid)
+        return await ask_file(self._ics, node, place, request.uid)
 
     async def _list(self, request: Request) -> bytes:
         handle, offset, size = request.reading
         if request.node == fuse.ROOT:
             if offset == 0 and handle == CLUSTER:
-                await self._refresh()
+                await self._table.refresh()
             return fuse.fill(self._list_root(offset, local=handle == LOCAL), size)
         if system_of(request.node) == SYSVIPC:
             tables = [(name.partition("/")[2], FILES) for name in TABLES]
@@ -289,12 +280,9 @@ class Tree:
                 if name not in {"fd", "fdinfo", "ns", "task", "where", GOTO, CANTMOVE}
             ]  # fmt: skip
         else:
-            found = await self._files.list(node, place, request.uid)
+            found = await ask_names(self._ics, node, place, request.uid)
             mode = {"task": DIRECTORY, "fdinfo": FILES}.get(place.name, LINK)
-            names = [
-                (name, mode) for name in found
-                if name.isdigit() or name in NAMESPACES
-            ]  # fmt: skip
+            names = [(name, mode) for name in found if name.isdigit() or name in NAMESPACES]
         return fuse.pack_listing(names, request)
 
     def _list_root(self, offset: int, *, local: bool) -> Iterator[bytes]:

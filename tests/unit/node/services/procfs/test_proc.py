@@ -305,7 +305,7 @@ def test_changes_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
         rows, again = await ask(asked, "another daemon's", 1)
         assert again.whole
         assert os.getpid() in rows
-        asked.close()
+        asked._rest()
 
     with running(["sleep", "100"], env={"A": "b"}) as child:
         asyncio.run(scan(child))
@@ -326,7 +326,7 @@ def test_a_command_line_is_read_later_if_some_memory_was_held(monkeypatch):
         await asked._reading
         monkeypatch.setattr(own, "SLOW_S", 30)
         rows, _ = await ask(asked)
-        asked.close()
+        asked._rest()
         assert rows[pid].memory.cmdline == b"sleep\x00100\x00"
 
     with running(["sleep", "100"]) as child:
@@ -352,7 +352,7 @@ def test_no_file_is_open_when_nobody_asks(monkeypatch: pytest.MonkeyPatch) -> No
                 await asyncio.sleep(0.01)
         rows, _ = await ask(asked, first.life, 0)
         assert os.getpid() in rows
-        asked.close()
+        asked._rest()
 
     asyncio.run(scan())
 
@@ -363,7 +363,7 @@ def test_placeholders_are_not_told(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scan() -> None:
         asked = own_with(hidden={os.getpid()}, terminals={os.getppid(): 34816})
         rows, _ = await ask(asked)
-        asked.close()
+        asked._rest()
         assert os.getpid() not in rows
         assert split_stat(rows[os.getppid()].stat)[1][4] == "34816"
 
