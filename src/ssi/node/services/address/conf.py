@@ -126,14 +126,14 @@ def _read(path: Path) -> bytes:
     return data
 
 
-async def follow_conf(cluster: Cluster, root: Path = SYSROOT) -> None:
+async def follow_conf(cluster: Cluster) -> None:
     """Replicate the file's addresses to all nodes while this is the init node, until cancelled."""
     before: bytes | None = None
     while True:
         await cluster.changes.wait_for(lambda: cluster.state.view.init_node == cluster.node)
         try:
             # In a thread: while locks are recovered, the root lets its readers wait.
-            data = await asyncio.to_thread(_read, root / FILE)
+            data = await asyncio.to_thread(_read, SYSROOT / FILE)
         except OSError as error:
             # The previous addresses stay valid.
             parsed = dataclasses.replace(cluster.state.addresses, faults=(str(error.strerror),))

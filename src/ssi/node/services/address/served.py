@@ -59,7 +59,7 @@ class Served:
         self._address = address
         self._node = node
         self._ipvs = Ipvs(address)
-        self._place = Place(address, node, interface)
+        self.place = Place(address, node, interface)
         self._interface = interface
 
     def close(self) -> None:
@@ -71,23 +71,19 @@ class Served:
         self._ipvs.extend_timeout()
         # The connections come first: the kernel refuses packets of an unknown connection.
         self._ipvs.add_connections(self._interface, connections)
-        self._place.receive()
+        self.place.receive()
         self.receives = True
 
     def leave(self) -> None:
         """Have another node receive."""
-        self._place.leave()
+        self.place.leave()
         self.receives = False
-
-    def announce(self) -> None:
-        """Announce again that this node receives."""
-        self._place.announce()
 
     def give_up(self) -> None:
         """Remove the address and its ports from this node."""
         for port in self._ipvs.read():
             self._ipvs.remove(port)
-        self._place.give_up()
+        self.place.give_up()
 
     async def route(self, connections: Sequence[Connection], node: int) -> None:
         """Route TCP connections with this address to a node."""

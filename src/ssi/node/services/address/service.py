@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ssi.common.addresses import is_ipv6, pack, parse_cluster_address
 from ssi.common.errors import SsiError
@@ -198,7 +198,7 @@ class ClusterAddress:
                 or now.addresses is not state.addresses
             )
 
-        await wait_at_most(WEIGH_S, self._cluster.changes.wait_for(is_news))
+        await self._cluster.changes.wait_within(WEIGH_S, is_news)
 
     async def _take_role(self, state: State) -> None:
         """Receive for all addresses if this is the director, for none if not."""
@@ -219,8 +219,9 @@ class ClusterAddress:
             return
         for address in self._served.keys() - new:
             with self._alone(address):
-                self._served[address].announce()  # a node may have missed the announcement
-        for address, connections in zip(new, await self._find_connections(new), strict=True):
+                self._served[address].place.announce()  # a node may have missed the announcement
+        found = await asyncio.gather(*map(self._find_connections, new))
+        for address, connections in zip(new, found, strict=True):
             with self._alone(address):
                 self._served[address].receive(connections)
         if new or gone:
@@ -231,15 +232,10 @@ class ClusterAddress:
         """Reset the connections of dead nodes, unless their process has just left such a node."""
         for address, served in self._served.items():
             if served.receives and (some := served.list_stranded(self._cluster.state.view.alive)):
-                await served.settle(some, dict(await self._find_connections_to(address)))
+                await served.settle(some, dict(await self._find_connections(address)))
 
-    async def _find_connections(
-        self, addresses: Sequence[str]
-    ) -> Sequence[list[tuple[bytes, int]]]:
-        """Return the connections of all nodes at each address, and which node has each."""
-        return await asyncio.gather(*(self._find_connections_to(each) for each in addresses))
-
-    async def _find_connections_to(self, address: str) -> list[tuple[bytes, int]]:
+    async def _find_connections(self, address: str) -> list[tuple[bytes, int]]:
+        """Return the connections of all nodes at an address, and which node has each."""
         nodes = sorted(self._cluster.state.view.alive)
 
         async def ask(node: int) -> list[tuple[bytes, int]]:
@@ -284,7 +280,13 @@ class ClusterAddress:
         known = self._find_listeners()
         # A UDP socket may be only a client.
         servers = {port for port in request.ports if port.protocol is Protocol.TCP or port in known}
-        await self._wait_listening(servers, request.node, request.former)
+
+        def have_moved() -> bool:
+            found = self._find_listeners()
+            nodes = [found.get(port, set()) for port in servers]
+            return all(request.node in its and request.former not in its for its in nodes)
+
+        await self._cluster.changes.wait_within(LISTENS_S, have_moved)
         async with self._routing:
             self._balance(self._cluster.state)
         # Nothing else tells a datagram's sender that the server has moved.
@@ -300,16 +302,6 @@ class ClusterAddress:
             for port, nodes in state.listeners.find_nodes(state.view, address).items():
                 found.setdefault(port, set()).update(nodes)
         return found
-
-    async def _wait_listening(self, ports: Set[Port], node: int, former: int) -> None:
-        """Wait until the state shows listeners on these ports on `node`, and none on `former`."""
-
-        def is_known() -> bool:
-            found = self._find_listeners()
-            nodes = [found.get(port, set()) for port in ports]
-            return all(node in its and former not in its for its in nodes)
-
-        await wait_at_most(LISTENS_S, self._cluster.changes.wait_for(is_known))
 
     def _balance(self, state: State) -> None:
         """Have the kernel's table be as programs listen now."""

@@ -16,7 +16,6 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.samples import EVERY_S, Process, Usage
 from ssi.common.wire import Message, Record
 from ssi.node.base.smallfiles import read_record
-from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Call, Ics, Request
 from ssi.node.cluster.state.timeline import RecordMove, Timeline
@@ -88,8 +87,8 @@ class Feed:
             self._readers.discard(request.pid)
 
     async def _wait_news(self, known: Timeline) -> None:
-        news = self._cluster.changes.wait_for(lambda: self._cluster.state.timeline is not known)
-        await wait_at_most(EVERY_S, news)
+        cluster = self._cluster
+        await cluster.changes.wait_within(EVERY_S, lambda: cluster.state.timeline is not known)
 
     async def _collect(self, view: View) -> Message:
         """Return a Sample; only the monitor checks the nodes' figures."""

@@ -158,15 +158,12 @@ class Meter:
         self._forget(self.processes.keys() - pids)
         for pid in pids:
             try:
-                process = self.processes.get(pid) or self._find(pid)
-                process.look(now_s)
+                if pid not in self.processes:
+                    file = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
+                    self.processes[pid] = Process(pid, file)
+                self.processes[pid].look(now_s)
             except (OSError, IndexError):
                 self._forget({pid})
-
-    def _find(self, pid: int) -> Process:
-        file = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
-        self.processes[pid] = process = Process(pid, file)
-        return process
 
     def _forget(self, pids: Collection[int]) -> None:
         for pid in pids:

@@ -66,11 +66,6 @@ def find_program(pid: int) -> int:
     return Path(f"/proc/{pid}/exe").stat().st_ino
 
 
-def is_light(fields: list[str]) -> bool:
-    """Return whether a process uses hardly any CPU time, by its /proc/PID/stat."""
-    return fields[STATE] != "R" and count_ran_s(fields) < WORKS_S
-
-
 @dataclasses.dataclass(frozen=True, slots=True)
 class Placement:
     """Where a program begins."""
@@ -147,7 +142,8 @@ class Placing:
     async def _watch(self, inode: int, pid: int) -> None:
         """Learn from a process that has just begun here."""
         await asyncio.sleep(POLL_S)  # the process's work during this time is the measurement
-        fields = ["Z", *["0"] * 20]
+        light = True  # a process that has ended already
         with contextlib.suppress(OSError):
             fields = read_stat(pid)
-        self.learn(inode, light=is_light(fields))
+            light = fields[STATE] != "R" and count_ran_s(fields) < WORKS_S
+        self.learn(inode, light=light)

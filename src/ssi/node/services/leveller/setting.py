@@ -7,7 +7,6 @@ import contextlib
 import dataclasses
 import os
 from collections.abc import Mapping
-from pathlib import Path
 
 from ssi.common.nodes import MAX_NODE
 from ssi.node.base.smallfiles import read_text, write_bytes
@@ -65,28 +64,28 @@ def find_setting(cluster: Cluster) -> Setting:
     return Setting(cluster.state.registers.values)
 
 
-async def change_setting(cluster: Cluster, name: str, value: str, file: Path = FILE) -> None:
+async def change_setting(cluster: Cluster, name: str, value: str) -> None:
     """Set a register, for this and later lives of the cluster; raises SsiError."""
     state = await cluster.commit(SetRegister(name, value), timeout_s=TIMEOUT_S)
     values = {key: one for key, one in state.registers.values.items() if key in NAMES}
     text = "".join(f"{key}={values[key]}\n" for key in sorted(values))
 
     def write() -> None:
-        file.parent.mkdir(exist_ok=True)
-        fresh = file.with_name(f".{file.name}.{os.getpid()}")
+        FILE.parent.mkdir(exist_ok=True)
+        fresh = FILE.with_name(f".{FILE.name}.{os.getpid()}")
         write_bytes(fresh, text.encode())
-        fresh.rename(file)
+        fresh.rename(FILE)
 
     await by_own_thread(write)
 
 
-async def restore_setting(cluster: Cluster, file: Path = FILE) -> None:
+async def restore_setting(cluster: Cluster) -> None:
     """Restore the setting with which the cluster's last life ended."""
     state = await cluster.wait_known()
     if NAMES & state.registers.values.keys():
         return
     text = ""
     with contextlib.suppress(OSError):
-        text = await by_own_thread(lambda: read_text(file))
+        text = await by_own_thread(lambda: read_text(FILE))
     for name, value in parse_setting(text).items():
         cluster.propose(SetRegister(name, value))
