@@ -115,53 +115,6 @@ static void relay_signal(struct session *session)
 	(void)local_send_frame(session->socket, LOCAL_SIGNAL, &number, sizeof(number));
 }
 
-/* Waits until `fd` takes output; signals go on being relayed. */
-static void wait_writable(struct session *session, int fd)
-{
-	for (;;) {
-		struct pollfd pollers[] = {
-			{ .fd = fd, .events = POLLOUT },
-			{ .fd = session->signals, .events = POLLIN },
-		};
-
-		if (poll(pollers, 2, -1) < 0 && errno != EINTR)
-			return;
-		if (pollers[1].revents)
-			relay_signal(session);
-		if (pollers[0].revents)
-			return;
-	}
-}
-
-static int write_output(struct session *session, int fd)
-{
-	const unsigned char *next = frame.data;
-	size_t left = frame.length;
-
-	session->written = true;
-	while (left) {
-		size_t chunk = left;
-		ssize_t written;
-
-		if (session->signals >= 0) {
-			wait_writable(session, fd);
-			if (chunk > OUTPUT_CHUNK)
-				chunk = OUTPUT_CHUNK;
-		}
-		written = write(fd, next, chunk);
-		if (written < 0) {
-			if (errno == EAGAIN)
-				wait_writable(session, fd);
-			else if (errno != EINTR)
-				return -1;
-			continue;
-		}
-		next += written;
-		left -= (size_t)written;
-	}
-	return 0;
-}
-
 static void relay_stdin(struct session *session)
 {
 	char data[STDIN_CHUNK];
@@ -179,14 +132,14 @@ static void relay_stdin(struct session *session)
 	}
 }
 
-/* Passes on input and signals until ssid sends a frame. */
-static int wait_frame(struct session *session)
+/* Waits for `events` of `fd`. Passes on signals meanwhile, and input too unless output waits. */
+static int wait_for(struct session *session, int fd, short events)
 {
 	for (;;) {
 		struct pollfd pollers[] = {
-			{ .fd = session->socket, .events = POLLIN },
+			{ .fd = fd, .events = events },
 			{ .fd = session->signals, .events = POLLIN },
-			{ .fd = session->credit ? session->stdin_fd : -1, .events = POLLIN },
+			{ .fd = events == POLLIN && session->credit ? session->stdin_fd : -1, .events = POLLIN },
 		};
 
 		if (poll(pollers, 3, -1) < 0 && errno != EINTR)
@@ -198,6 +151,35 @@ static int wait_frame(struct session *session)
 		if (pollers[2].revents)
 			relay_stdin(session);
 	}
+}
+
+static int write_output(struct session *session, int fd)
+{
+	const unsigned char *next = frame.data;
+	size_t left = frame.length;
+
+	session->written = true;
+	while (left) {
+		size_t chunk = left;
+		ssize_t written;
+
+		if (session->signals >= 0) {
+			(void)wait_for(session, fd, POLLOUT);
+			if (chunk > OUTPUT_CHUNK)
+				chunk = OUTPUT_CHUNK;
+		}
+		written = write(fd, next, chunk);
+		if (written < 0) {
+			if (errno == EAGAIN)
+				(void)wait_for(session, fd, POLLOUT);
+			else if (errno != EINTR)
+				return -1;
+			continue;
+		}
+		next += written;
+		left -= (size_t)written;
+	}
+	return 0;
 }
 
 /* Takes one frame; returns the exit status after the last frame, else -1. */
@@ -218,8 +200,6 @@ static int take_frame(struct session *session)
 	case LOCAL_CREDIT:
 		session->credit += local_number(&frame);
 		return -1;
-	case LOCAL_ACCEPTED:
-	case LOCAL_ORDER:
 	default:
 		return -1;
 	}
@@ -233,7 +213,7 @@ static int follow(struct session *session)
 
 		if (status >= 0)
 			return status;
-		if (session->manner == RELAY && wait_frame(session))
+		if (session->manner == RELAY && wait_for(session, session->socket, POLLIN))
 			return -1;
 		if (local_receive(session->socket, &frame))
 			return -1;
@@ -259,12 +239,12 @@ static int open_signals(void)
 
 static int run(struct session *session, const char *request, size_t size)
 {
-	const struct local_patience patience = local_patience_begin();
+	const int64_t deadline = local_deadline();
 
 	for (;;) {
 		int status;
 
-		session->socket = local_open(request, size, &frame, &patience);
+		session->socket = local_open(request, size, &frame, deadline);
 		if (session->socket < 0)
 			return explain(session->name, errno);
 		if (session->manner == RELAY && session->signals < 0)
@@ -276,7 +256,7 @@ static int run(struct session *session, const char *request, size_t size)
 		if (session->manner != QUERY || session->written)
 			return complain(session->name,
 					"the node daemon has ended; the request may be done or not");
-		if (!local_patience_wait(&patience))
+		if (!local_pause(deadline))
 			return explain(session->name, ETIMEDOUT);
 	}
 }

@@ -13,7 +13,6 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <poll.h>
-#include <sched.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -22,7 +21,6 @@
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/signalfd.h>
-#include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -357,7 +355,6 @@ static int explain(int error)
 /* Sends the request, the same to each new ssid. ssid's first frame acknowledges the request. */
 static int connect_daemon(void)
 {
-	const struct local_patience patience = local_patience_begin();
 	const uint64_t all = ~(uint64_t)0, notice = (uint64_t)1 << (DEATH_NOTICE - 1);
 	const uint64_t calm = started ? all : hello.blocked | hello.ignored | notice;
 	struct first_report *first = (void *)(request + request_size);
@@ -367,7 +364,7 @@ static int connect_daemon(void)
 	first->hello = hello;
 	/* The wait for ssid may be long: until the command starts, signals act as usual. */
 	(void)syscall(__NR_rt_sigprocmask, SIG_SETMASK, &calm, NULL, sizeof(calm));
-	fd = local_open(request, request_size + sizeof(*first), &frame, &patience);
+	fd = local_open(request, request_size + sizeof(*first), &frame, local_deadline());
 	(void)syscall(__NR_rt_sigprocmask, SIG_SETMASK, &all, NULL, sizeof(all));
 	if (fd < 0)
 		return -1;
@@ -508,27 +505,6 @@ static void obey(char **argv, int argc)
 	}
 }
 
-/* Takes one frame; false if the daemon is gone. */
-static bool take_frame(char **argv, int argc)
-{
-	switch (frame.kind) {
-	case LOCAL_STDOUT:
-	case LOCAL_STDERR:
-		(void)!write(frame.kind == LOCAL_STDERR ? STDERR_FILENO : STDOUT_FILENO, frame.data,
-			     frame.length);
-		return true;
-	case LOCAL_END:
-		_exit(frame.length ? frame.data[0] : UNAVAILABLE);
-	case LOCAL_ORDER:
-		obey(argv, argc);
-		return true;
-	case LOCAL_ACCEPTED:
-	case LOCAL_CREDIT:
-	default:
-		return true;
-	}
-}
-
 /* Waits for the next frame or signal, and handles that event. False if ssid is gone. */
 static bool step(char **argv, int argc)
 {
@@ -545,7 +521,13 @@ static bool step(char **argv, int argc)
 		return true;
 	if (local_receive(daemon_fd, &frame))
 		return false;
-	return take_frame(argv, argc);
+	if (frame.kind == LOCAL_END)
+		_exit(frame.length ? frame.data[0] : UNAVAILABLE);
+	if (frame.kind == LOCAL_ORDER)
+		obey(argv, argc);
+	else if (frame.kind == LOCAL_STDOUT || frame.kind == LOCAL_STDERR)
+		(void)!write(frame.kind == LOCAL_STDERR ? STDERR_FILENO : STDOUT_FILENO, frame.data, frame.length);
+	return true;
 }
 
 static void watch_parent(void)

@@ -19,11 +19,10 @@ int saved_report(int connection, int failure)
 
 int saved_open(const char *name, char **argv, struct local_frame *first, int *status)
 {
-	const struct local_patience patience = local_patience_begin();
 	char *const none[] = { NULL };
 	size_t size = 0;
 	char *request = local_request(argv, none, "", 0, &size);
-	const int connection = request ? local_open(request, size, first, &patience) : -1;
+	const int connection = request ? local_open(request, size, first, local_deadline()) : -1;
 
 	if (connection < 0) {
 		*status = !request || errno == ENOSYS ? SAVED_FAILED : SAVED_UNAVAILABLE;
@@ -43,9 +42,6 @@ int saved_take(const struct local_frame *frame)
 		return SAVED_CONTINUES;
 	case LOCAL_END:
 		return frame->length ? frame->data[0] : SAVED_UNAVAILABLE;
-	case LOCAL_ACCEPTED:
-	case LOCAL_CREDIT:
-	case LOCAL_ORDER:
 	default:
 		return SAVED_CONTINUES;
 	}

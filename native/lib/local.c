@@ -25,17 +25,19 @@ static int64_t local_now_ms(void)
 	return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-struct local_patience local_patience_begin(void)
+int64_t local_deadline(void)
 {
-	return (struct local_patience){ .until_ms = local_now_ms() + LOCAL_PATIENCE_MS };
+	return local_now_ms() + LOCAL_PATIENCE_MS;
 }
 
-bool local_patience_wait(const struct local_patience *patience)
+bool local_pause(int64_t deadline)
 {
 	const struct timespec step = { .tv_nsec = LOCAL_STEP_MS * 1000000L };
 
-	if (local_now_ms() >= patience->until_ms)
+	if (local_now_ms() >= deadline) {
+		errno = ETIMEDOUT;
 		return false;
+	}
 	(void)nanosleep(&step, NULL);
 	return true;
 }
@@ -123,9 +125,7 @@ static int local_connect(void)
 		failed = connect(fd, (const struct sockaddr *)&address, sizeof(address));
 	while (failed && errno == EINTR);
 	if (failed || local_check_server(fd)) {
-		failed = errno;
 		close(fd);
-		errno = failed;
 		return -1;
 	}
 	return fd;
@@ -136,11 +136,12 @@ bool local_is_restart(int error)
 	return error == ENOENT || error == ECONNREFUSED || error == ECONNRESET || error == EPIPE;
 }
 
-static int local_wait(int fd, short events)
+/* Whether to repeat a failed call; waits for `events` if the descriptor has O_NONBLOCK. */
+static bool local_can_repeat(int fd, short events)
 {
 	struct pollfd poller = { .fd = fd, .events = events };
 
-	return poll(&poller, 1, -1) < 0 && errno != EINTR ? -1 : 0;
+	return (errno == EAGAIN && poll(&poller, 1, -1) >= 0) || errno == EINTR;
 }
 
 static int local_send(int fd, const void *data, size_t length)
@@ -150,13 +151,10 @@ static int local_send(int fd, const void *data, size_t length)
 	while (length) {
 		ssize_t sent = send(fd, next, length, MSG_NOSIGNAL);
 
-		if (sent < 0) {
-			if (errno == EAGAIN && !local_wait(fd, POLLOUT))
-				continue;
-			if (errno == EINTR)
-				continue;
+		if (sent < 0 && local_can_repeat(fd, POLLOUT))
+			continue;
+		if (sent < 0)
 			return -1;
-		}
 		next += sent;
 		length -= (size_t)sent;
 	}
@@ -181,15 +179,12 @@ static int local_receive_all(int fd, void *data, size_t length)
 	while (length) {
 		ssize_t got = recv(fd, next, length, 0);
 
+		if (got < 0 && local_can_repeat(fd, POLLIN))
+			continue;
 		if (got == 0)
 			errno = EPIPE;
-		if (got <= 0) {
-			if (got < 0 && errno == EAGAIN && !local_wait(fd, POLLIN))
-				continue;
-			if (got < 0 && errno == EINTR)
-				continue;
+		if (got <= 0)
 			return -1;
-		}
 		next += got;
 		length -= (size_t)got;
 	}
@@ -223,25 +218,18 @@ uint32_t local_number(const struct local_frame *frame)
 	return le32toh(number);
 }
 
-int local_open(const char *request, size_t size, struct local_frame *first, const struct local_patience *patience)
+int local_open(const char *request, size_t size, struct local_frame *first, int64_t deadline)
 {
-	for (;;) {
-		int fd = local_connect();
+	do {
+		const int fd = local_connect();
 
 		if (fd >= 0) {
 			/* An ssid that refuses the request does not read, but has sent a reason. */
 			(void)local_send(fd, request, size);
 			if (!local_receive(fd, first))
 				return fd;
-			int error = errno;
 			close(fd);
-			errno = error;
 		}
-		if (!local_is_restart(errno))
-			return -1;
-		if (!local_patience_wait(patience)) {
-			errno = ETIMEDOUT;
-			return -1;
-		}
-	}
+	} while (local_is_restart(errno) && local_pause(deadline));
+	return -1;
 }

@@ -45,14 +45,10 @@ struct local_frame {
 	unsigned char data[LOCAL_MAX_FRAME + 1]; /* and a NUL */
 };
 
-/* The deadline for all tries of one request. */
-struct local_patience {
-	int64_t until_ms;
-};
-
-struct local_patience local_patience_begin(void);
-/* Waits a moment; false once the patience is at its end. */
-bool local_patience_wait(const struct local_patience *patience);
+/* Returns the deadline for all tries of one request. */
+int64_t local_deadline(void);
+/* Waits a moment before the next try; false and ETIMEDOUT once the deadline has passed. */
+bool local_pause(int64_t deadline);
 /* Returns a request in memory of its own, or NULL: E2BIG if it would be too long. */
 char *local_request(char *const *argv, char *const *environment, const char *cwd, mode_t mask, size_t *size);
 /* Whether `error` means that the daemon is being restarted. */
@@ -65,6 +61,6 @@ uint32_t local_number(const struct local_frame *frame);
  * Sends the request and reads the first frame of the answer; returns the connection, or -1. Until
  * ACCEPTED has come nothing has been done, so a daemon that is being restarted is asked again.
  */
-int local_open(const char *request, size_t size, struct local_frame *first, const struct local_patience *patience);
+int local_open(const char *request, size_t size, struct local_frame *first, int64_t deadline);
 
 #endif

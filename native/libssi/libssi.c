@@ -21,10 +21,13 @@
 #include "../lib/local.h"
 #include "ssi.h"
 
-enum { NUMBER_BYTES = 24, NAME_BYTES = 256 };
+enum { NUMBER_BYTES = 24, STATE_BYTES = 16, NAME_BYTES = 256 };
 
 /* Applets' exit statuses: failure, usage, too many requests (EX_TEMPFAIL), denied (EX_NOPERM). */
 enum { STATUS_FAILED = 1, STATUS_USAGE = 2, STATUS_BUSY = 75, STATUS_DENIED = 77 };
+
+/* A QUERY changes nothing, and is safe to repeat. */
+enum manner { CHANGE, QUERY };
 
 static char *const NO_ENVIRONMENT[] = { NULL };
 
@@ -43,8 +46,13 @@ static const char *const WHICH[] = {
 	[CLUSTER_TRANSITION_LAST] = "last",
 };
 
-/* Takes one line of an answer; false ends the call with errno. */
-typedef bool taker(void *target, const char *key, const char *value);
+/* Frees a variable's memory at the end of its block. */
+#define FREED __attribute__((cleanup(free_variable)))
+
+static void free_variable(void *variable)
+{
+	free(*(void **)variable);
+}
 
 static char *format_number(uint64_t number, char text[NUMBER_BYTES])
 {
@@ -66,20 +74,44 @@ static uint64_t parse_number(const char *text)
 	return number;
 }
 
-static clusternode_state_t parse_state(const char *text)
+/* Returns the value in the next line with `key`, up to the end of the text; "" without such a line. */
+static const char *find_value(const char *text, const char *key)
 {
-	for (size_t i = CLUSTERNODE_NEVERUP; i <= CLUSTERNODE_DOWN; i++)
-		if (!strcmp(STATES[i], text))
-			return (clusternode_state_t)i;
-	return CLUSTERNODE_NEVERUP;
+	const size_t length = strlen(key);
+
+	while (*text) {
+		if (!strncmp(text, key, length) && text[length] == ' ')
+			return text + length + 1;
+		text += strcspn(text, "\n");
+		text += strspn(text, "\n");
+	}
+	return text;
 }
 
-static void copy_text(char *target, size_t room, const char *text)
+static uint64_t find_number(const char *text, const char *key)
 {
-	size_t length = strnlen(text, room - 1);
+	return parse_number(find_value(text, key));
+}
+
+/* Copies as much of the first line as fits. */
+static void copy_line(char *target, size_t room, const char *text)
+{
+	const size_t whole = strcspn(text, "\n"), length = whole < room ? whole : room - 1;
 
 	memcpy(target, text, length);
 	target[length] = 0;
+}
+
+/* Returns 0 without a line with `key`. */
+static clusternode_state_t find_state(const char *text, const char *key)
+{
+	char name[STATE_BYTES];
+
+	copy_line(name, sizeof(name), find_value(text, key));
+	for (size_t i = CLUSTERNODE_NEVERUP; i <= CLUSTERNODE_DOWN; i++)
+		if (!strcmp(STATES[i], name))
+			return (clusternode_state_t)i;
+	return *name ? CLUSTERNODE_NEVERUP : 0;
 }
 
 /* Copies as many bytes as fit: the caller's structure may be of an older version. */
@@ -93,99 +125,16 @@ static int copy_out(void *target, int size, const void *source, size_t length)
 	return 0;
 }
 
-static bool take_transition(void *target, const char *key, const char *value)
+static void parse_transition(const char *text, cluster_transinfo_t *info)
 {
-	cluster_transinfo_t *info = target;
-
-	if (!strcmp(key, "transition"))
-		info->transid = parse_number(value);
-	else if (!strcmp(key, "time_us"))
-		info->time_us = (int64_t)parse_number(value);
-	else if (!strcmp(key, "view"))
-		info->view = parse_number(value);
-	else if (!strcmp(key, "node"))
-		info->node = (clusternode_t)parse_number(value);
-	else if (!strcmp(key, "was"))
-		info->from = parse_state(value);
-	else if (!strcmp(key, "now"))
-		info->to = parse_state(value);
-	else if (!strcmp(key, "cause"))
-		copy_text(info->cause, sizeof(info->cause), value);
-	return true;
-}
-
-static bool take_node(void *target, const char *key, const char *value)
-{
-	clusternode_info_t *info = target;
-
-	if (!strcmp(key, "node"))
-		info->node = info->last.node = (clusternode_t)parse_number(value);
-	else if (!strcmp(key, "state"))
-		info->state = parse_state(value);
-	else if (!strcmp(key, "member"))
-		info->member = (int)parse_number(value);
-	else if (!strcmp(key, "address"))
-		copy_text(info->address, sizeof(info->address), value);
-	else
-		return take_transition(&info->last, key, value);
-	return true;
-}
-
-struct cluster {
-	int node, max_nodes;
-	char name[NAME_BYTES];
-};
-
-static bool take_cluster(void *target, const char *key, const char *value)
-{
-	struct cluster *cluster = target;
-
-	if (!strcmp(key, "node"))
-		cluster->node = (int)parse_number(value);
-	else if (!strcmp(key, "max_nodes"))
-		cluster->max_nodes = (int)parse_number(value);
-	else if (!strcmp(key, "name"))
-		copy_text(cluster->name, sizeof(cluster->name), value);
-	return true;
-}
-
-struct membership {
-	transid_t transid;
-	clusternode_t *nodes;
-	int room, count;
-};
-
-static bool take_member(void *target, const char *key, const char *value)
-{
-	struct membership *membership = target;
-
-	if (!strcmp(key, "transition")) {
-		membership->transid = parse_number(value);
-	} else if (!strcmp(key, "up")) {
-		if (membership->count + 1 >= membership->room) {
-			errno = ERANGE;
-			return false;
-		}
-		membership->nodes[membership->count++] = (clusternode_t)parse_number(value);
-	}
-	return true;
-}
-
-static bool take_lines(char *text, taker *take, void *target)
-{
-	char *position = NULL;
-
-	for (char *line = strtok_r(text, "\n", &position); line;
-	     line = strtok_r(NULL, "\n", &position)) {
-		char *space = strchr(line, ' ');
-
-		if (!space)
-			continue;
-		*space = 0;
-		if (!take(target, line, space + 1))
-			return false;
-	}
-	return true;
+	*info = (cluster_transinfo_t){ 0 };
+	info->transid = find_number(text, "transition");
+	info->time_us = (int64_t)find_number(text, "time_us");
+	info->view = find_number(text, "view");
+	info->node = (clusternode_t)find_number(text, "node");
+	info->from = find_state(text, "was");
+	info->to = find_state(text, "now");
+	copy_line(info->cause, sizeof(info->cause), find_value(text, "cause"));
 }
 
 static int status_errno(unsigned char status)
@@ -203,116 +152,92 @@ static int status_errno(unsigned char status)
 	}
 }
 
-/* The text of an answer, which may come in several frames. */
-struct answer {
-	char *text;
-	size_t length;
-};
-
-static int add_text(struct answer *answer, const struct local_frame *frame)
+/* Reads an answer, which may come in several frames; returns its text, or NULL. */
+static char *read_answer(int fd, struct local_frame *frame)
 {
-	char *larger = realloc(answer->text, answer->length + frame->length + 1);
+	FREED char *text = NULL;
+	size_t length = 0;
 
-	if (!larger)
-		return -1;
-	memcpy(larger + answer->length, frame->data, frame->length + 1);
-	answer->text = larger;
-	answer->length += frame->length;
-	return 0;
-}
-
-/* Reads an answer to its end; returns its status, or -1. */
-static int read_answer(int fd, struct local_frame *frame, struct answer *answer)
-{
 	while (frame->kind != LOCAL_END) {
-		if (frame->kind == LOCAL_STDOUT && add_text(answer, frame))
-			return -1;
+		if (frame->kind == LOCAL_STDOUT) {
+			char *larger = realloc(text, length + frame->length + 1);
+
+			if (!larger)
+				return NULL;
+			text = larger;
+			memcpy(text + length, frame->data, frame->length + 1);
+			length += frame->length;
+		}
 		if (local_receive(fd, frame))
-			return -1;
+			return NULL;
 	}
-	return frame->length ? frame->data[0] : STATUS_USAGE;
+	if (frame->length && !frame->data[0])
+		return strdup(text ? text : "");
+	errno = status_errno(frame->length ? frame->data[0] : STATUS_USAGE);
+	return NULL;
 }
 
-/* Sends a request. If ssid ends meanwhile, repeats a request that is safe to repeat (`again`). */
-static int converse(const char *request, size_t size, struct local_frame *frame,
-		    struct answer *answer, bool again)
+/* As local_open(). `frame` is NULL if its allocation has failed. */
+static int open_request(char *const *words, struct local_frame *frame, int64_t deadline)
 {
-	const struct local_patience patience = local_patience_begin();
+	size_t size;
+	FREED char *request = local_request(words, NO_ENVIRONMENT, "/", 0, &size);
 
-	for (;;) {
-		int status, error;
-		int fd = local_open(request, size, frame, &patience);
+	return frame && request ? local_open(request, size, frame, deadline) : -1;
+}
+
+/* Returns the answer's text in memory of its own, or NULL. Repeats a QUERY if ssid ends meanwhile. */
+static char *ask(enum manner manner, char *const *words)
+{
+	const int64_t deadline = local_deadline();
+	FREED struct local_frame *frame = malloc(sizeof(*frame));
+	char *text;
+
+	do {
+		const int fd = open_request(words, frame, deadline);
 
 		if (fd < 0)
-			return -1;
-		answer->length = 0;
-		status = read_answer(fd, frame, answer);
-		error = errno;
+			return NULL;
+		text = read_answer(fd, frame);
 		close(fd);
-		errno = error;
-		if (status >= 0)
-			return status;
-		if (!again || !local_is_restart(errno))
-			return -1;
-		if (!local_patience_wait(&patience)) {
-			errno = ETIMEDOUT;
-			return -1;
-		}
-	}
+	} while (!text && manner == QUERY && local_is_restart(errno) && local_pause(deadline));
+	return text;
 }
 
-static int ask_with(char *const *words, taker *take, void *target, bool again)
-{
-	struct answer answer = { 0 };
-	struct local_frame *frame = malloc(sizeof(*frame));
-	size_t size;
-	char *request = local_request(words, NO_ENVIRONMENT, "/", 0, &size);
-	int status = -1;
-
-	if (frame && request)
-		status = converse(request, size, frame, &answer, again);
-	if (status > 0) {
-		errno = status_errno((unsigned char)status);
-		status = -1;
-	}
-	if (!status && answer.length && !take_lines(answer.text, take, target))
-		status = -1;
-	free(answer.text);
-	free(request);
-	free(frame);
-	return status;
-}
-
-static int ask(char *const *words, taker *take, void *target)
-{
-	return ask_with(words, take, target, true);
-}
-
-static int ask_cluster(struct cluster *cluster)
+static char *ask_cluster(void)
 {
 	char *words[] = { (char[]){ "api-cluster" }, NULL };
 
-	*cluster = (struct cluster){ 0 };
-	return ask(words, take_cluster, cluster);
+	return ask(QUERY, words);
 }
 
 static int ask_node(clusternode_t node, clusternode_info_t *info)
 {
 	char number[NUMBER_BYTES];
 	char *words[] = { (char[]){ "api-node" }, format_number(node, number), NULL };
+	FREED char *text = ask(QUERY, words);
 
+	if (!text)
+		return -1;
 	*info = (clusternode_info_t){ 0 };
-	return ask(words, take_node, info);
+	info->node = (clusternode_t)find_number(text, "node");
+	info->state = find_state(text, "state");
+	info->member = (int)find_number(text, "member");
+	copy_line(info->address, sizeof(info->address), find_value(text, "address"));
+	parse_transition(text, &info->last);
+	return 0;
 }
 
 /* 1 if there is such a transition, 0 if not. */
 static int ask_transition(char *const *words, transid_t *transid, int size,
 			  cluster_transinfo_t *info)
 {
-	cluster_transinfo_t found = { 0 };
+	FREED char *text = ask(QUERY, words);
+	cluster_transinfo_t found;
 
-	if (ask(words, take_transition, &found))
+	if (!text)
 		return -1;
+	parse_transition(text, &found);
 	if (!found.transid)
 		return 0;
 	if (copy_out(info, size, &found, sizeof(found)))
@@ -324,17 +249,26 @@ static int ask_transition(char *const *words, transid_t *transid, int size,
 int cluster_membership(transid_t *transid, int length, clusternode_t *nodes)
 {
 	char *words[] = { (char[]){ "api-membership" }, NULL };
-	struct membership membership = { .nodes = nodes, .room = length };
+	FREED char *text = NULL;
+	int count = 0;
 
 	if (!transid || !nodes || length < 1) {
 		errno = EINVAL;
 		return -1;
 	}
-	if (ask(words, take_member, &membership))
+	text = ask(QUERY, words);
+	if (!text)
 		return -1;
-	*transid = membership.transid;
-	nodes[membership.count] = 0;
-	return membership.count;
+	for (const char *up = find_value(text, "up"); *up; up = find_value(up, "up")) {
+		if (count + 1 >= length) {
+			errno = ERANGE;
+			return -1;
+		}
+		nodes[count++] = (clusternode_t)parse_number(up);
+	}
+	*transid = find_number(text, "transition");
+	nodes[count] = 0;
+	return count;
 }
 
 int cluster_transition(transid_t *transid, int size, cluster_transinfo_t *info)
@@ -356,7 +290,7 @@ int cluster_detailedtransition(int which, transid_t *transid, int size, cluster_
 		errno = EINVAL;
 		return -1;
 	}
-	copy_text(word, sizeof(word), WHICH[which]);
+	copy_line(word, sizeof(word), WHICH[which]);
 	return ask_transition(words, transid, size, info);
 }
 
@@ -369,18 +303,11 @@ int clusternode_info(clusternode_t node, int size, clusternode_info_t *info)
 	return copy_out(info, size, &found, sizeof(found));
 }
 
-static bool take_nothing(void *target, const char *key, const char *value)
-{
-	(void)target;
-	(void)key;
-	(void)value;
-	return true;
-}
-
 int clusternode_setinfo(clusternode_t node, int what, int size, const clusternode_info_t *info)
 {
-	char number[NUMBER_BYTES], state[16];
+	char number[NUMBER_BYTES], state[STATE_BYTES];
 	char *words[] = { (char[]){ "api-setstate" }, format_number(node, number), state, NULL };
+	FREED char *text = NULL;
 
 	if (what != CLUSTERNODE_SETSTATE || !info ||
 	    size < (int)(offsetof(clusternode_info_t, state) + sizeof(info->state)) ||
@@ -388,8 +315,9 @@ int clusternode_setinfo(clusternode_t node, int what, int size, const clusternod
 		errno = EINVAL;
 		return -1;
 	}
-	copy_text(state, sizeof(state), STATES[info->state]);
-	return ask_with(words, take_nothing, NULL, false);
+	copy_line(state, sizeof(state), STATES[info->state]);
+	text = ask(CHANGE, words);
+	return text ? 0 : -1;
 }
 
 int clusternode_avail(clusternode_t node)
@@ -401,23 +329,27 @@ int clusternode_avail(clusternode_t node)
 
 int clusternode_num(void)
 {
-	struct cluster cluster;
+	FREED char *text = ask_cluster();
 
-	return ask_cluster(&cluster) ? -1 : cluster.node;
+	return text ? (int)find_number(text, "node") : -1;
 }
 
 int cluster_maxnodes(void)
 {
-	struct cluster cluster;
+	FREED char *text = ask_cluster();
 
-	return ask_cluster(&cluster) ? -1 : cluster.max_nodes;
+	return text ? (int)find_number(text, "max_nodes") : -1;
 }
 
 char *cluster_name(void)
 {
-	static _Thread_local struct cluster cluster;
+	static _Thread_local char name[NAME_BYTES];
+	FREED char *text = ask_cluster();
 
-	return ask_cluster(&cluster) ? NULL : cluster.name;
+	if (!text)
+		return NULL;
+	copy_line(name, sizeof(name), find_value(text, "name"));
+	return name;
 }
 
 int cluster_ssiconfig(void)
@@ -446,32 +378,28 @@ int clusternode_get_ip(clusternode_t node, struct sockaddr *address, int *length
 
 int cluster_events_open(transid_t since)
 {
-	const struct local_patience patience = local_patience_begin();
 	char number[NUMBER_BYTES];
 	char *words[] = {
 		(char[]){ "api-events" }, format_number(since, number), (char[]){ "simple" }, NULL
 	};
-	struct local_frame *frame = malloc(sizeof(*frame));
-	size_t size;
-	char *request = local_request(words, NO_ENVIRONMENT, "/", 0, &size);
-	int fd = -1;
+	FREED struct local_frame *frame = malloc(sizeof(*frame));
+	const int fd = open_request(words, frame, local_deadline());
 
-	if (frame && request)
-		fd = local_open(request, size, frame, &patience);
-	if (fd >= 0 && frame->kind != LOCAL_ACCEPTED) {
-		/* ssid has refused: this user has too many requests open. */
-		close(fd);
-		fd = -1;
-		errno = EMFILE;
-	}
-	free(request);
-	free(frame);
-	return fd;
+	if (fd < 0 || frame->kind == LOCAL_ACCEPTED)
+		return fd;
+	/* ssid has refused: this user has too many requests open. */
+	close(fd);
+	errno = EMFILE;
+	return -1;
 }
 
 /* Reads frames up to the first of kind STDOUT, which is one transition. */
-static int read_event(int fd, struct local_frame *frame)
+int cluster_events_read(int fd, cluster_transinfo_t *info)
 {
+	FREED struct local_frame *frame = malloc(sizeof(*frame));
+
+	if (!frame)
+		return -1;
 	do {
 		/* Only this recv may find no data: ssid sends each frame in one piece. */
 		char first;
@@ -482,23 +410,8 @@ static int read_event(int fd, struct local_frame *frame)
 		if (!got || frame->kind == LOCAL_END)
 			return 0;
 	} while (frame->kind != LOCAL_STDOUT);
+	parse_transition((const char *)frame->data, info);
 	return 1;
-}
-
-int cluster_events_read(int fd, cluster_transinfo_t *info)
-{
-	struct local_frame *frame = malloc(sizeof(*frame));
-	int found;
-
-	if (!frame)
-		return -1;
-	found = read_event(fd, frame);
-	if (found == 1) {
-		*info = (cluster_transinfo_t){ 0 };
-		take_lines((char *)frame->data, take_transition, info);
-	}
-	free(frame);
-	return found;
 }
 
 int ssi_migrate(int node)
