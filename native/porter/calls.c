@@ -293,20 +293,12 @@ static void attempt(struct call *call)
 		answer(call, operation == OPERATION_CLOSE ? 0 : -EIO, NULL, 0);
 }
 
-void begin_call(const struct frame *head, const void *data, bool by_daemon, int fd)
+static void begin_call(const struct frame *head, const void *data, bool by_daemon, int fd)
 {
-	struct call *call = find_call(head);
-
-	if (call) {
-		if (call->state == CALL_ANSWERED && call->object)
-			call->state = CALL_DONE;
-		else if (call->state == CALL_ANSWERED)
-			send_answer(call, call->data, 0);
-		return;
-	}
-	call = add_call((struct call){
+	struct call *call = add_call((struct call){
 		.head = *head, .by_daemon = by_daemon, .data = data, .length = head->length, .fd = -1,
 	});
+
 	given_fd = fd;
 	if (head->kind >= KINDS || !kinds[head->kind])
 		answer(call, -EOPNOTSUPP, NULL, 0);
@@ -325,12 +317,8 @@ void attempt_all(uint8_t kind, uint64_t first, uint64_t last)
 			attempt(call);
 }
 
-void cancel_call(const struct frame *head)
+static void cancel_call(struct call *call)
 {
-	struct call *call = find_call(head);
-
-	if (!call || call->state != CALL_WAITS)
-		return;
 	/* A worker or holder may have finished already: then its result is the answer. */
 	call->cancelled = true;
 	if (call->end && call->end->holder) {
@@ -344,12 +332,30 @@ void cancel_call(const struct frame *head)
 	}
 }
 
-void forget_call(const struct frame *head)
+bool serve_frame(const struct frame *head, const void *data, bool by_daemon, int fd)
 {
 	struct call *call = find_call(head);
 
-	if (call && call->state == CALL_ANSWERED)
-		forget(call);
+	switch (head->type) {
+	case FRAME_CALL:
+		if (!call)
+			begin_call(head, data, by_daemon, fd);
+		else if (call->state == CALL_ANSWERED && call->object)
+			call->state = CALL_DONE;
+		else if (call->state == CALL_ANSWERED)
+			send_answer(call, call->data, 0);
+		return true;
+	case FRAME_CANCEL:
+		if (call && call->state == CALL_WAITS)
+			cancel_call(call);
+		return true;
+	case FRAME_DONE:
+		if (call && call->state == CALL_ANSWERED)
+			forget(call);
+		return true;
+	default:
+		return false;
+	}
 }
 
 void drop_owner(uint32_t owner)

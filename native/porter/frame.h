@@ -135,7 +135,7 @@ enum frame_flags {
 	FLAG_STANDS = 2,	/* of OPEN: the end was open on a node that died, so the open does
 				 * not wait for the other side */
 	FLAG_FORCE = 4,		/* of a terminal: ssid has checked that the caller may use the terminal */
-	FLAG_MESSAGES = 8,	/* of a message socket: the data is messages as in ../lib/messages.h, cut
+	FLAG_MESSAGES = 8,	/* of a message socket: the data is messages as in messages.h, cut
 				 * anywhere; value of a write: 1 if the data begins a message */
 	FLAG_KEPT = 16,		/* the home remembers the answer until ssid, not this porter, sends DONE */
 	FLAG_FORGOTTEN = 32,	/* the home forgets the answer: repeating the call is harmless */

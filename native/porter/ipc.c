@@ -548,7 +548,7 @@ static void make_undo(int id, const struct undo *undo, const int32_t *values, ui
 			};
 	head.length = (uint32_t)(sizeof(given.caller) + used * sizeof(given.operations[0]));
 	if (used)
-		begin_call(&head, &given, true, -1);
+		(void)serve_frame(&head, &given, true, -1);
 }
 
 /* Sets the values as if all processes with adjustments had ended, then redoes the operations of the

@@ -7,9 +7,8 @@
 #define SSI_LINKS_H
 
 #include "porter.h"
+#include "buffer.h"
 #include "unix.h"
-
-#include "../lib/buffer.h"
 
 enum { MOST_HELD = 1024 };	/* files of one link that the other side has not opened yet */
 

@@ -212,15 +212,6 @@ static void obey(const struct frame *head, const void *data, int fd)
 		return;
 	}
 	switch (head->type) {
-	case FRAME_CALL:
-		begin_call(head, data, true, fd);
-		break;
-	case FRAME_CANCEL:
-		cancel_call(head);
-		break;
-	case FRAME_DONE:
-		forget_call(head);
-		break;
 	case FRAME_PEERS:
 		set_peers(data, head->length / sizeof(struct frame_peer));
 		break;
@@ -243,7 +234,7 @@ static void obey(const struct frame *head, const void *data, int fd)
 		end_removal(head);
 		break;
 	default:
-		break;
+		(void)serve_frame(head, data, true, fd);
 	}
 	close_one(fd);
 }

@@ -1,16 +1,98 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Messages of message sockets (../lib/messages.h), which callers read and write in pieces.
+ * Messages of message sockets (messages.h), which callers read and write in pieces.
  */
-#include "porter.h"
-#include "../lib/messages.h"
+#include "messages.h"
+
+#include <sys/ioctl.h>
 
 /* The partial messages of an end, received and to be sent. */
 struct cut {
 	struct buffer in, out;
-	uint64_t given;			/* the call whose data is in `out` */
-	size_t before;			/* bytes in `out` that came with earlier calls */
+	uint64_t given; /* the call whose data is in `out` */
+	size_t before;	/* bytes in `out` that came with earlier calls */
 };
+
+short poll_messages(int fd)
+{
+	return poll_now(fd, POLLMSG | POLLPRI | POLLRDBAND | POLLWRBAND | POLLRDHUP);
+}
+
+size_t find_message(const struct buffer *buffer)
+{
+	uint32_t size;
+
+	if (length_of(buffer) < MESSAGE_HEAD)
+		return 0;
+	memcpy(&size, begin_of(buffer), sizeof(size));
+	return length_of(buffer) - MESSAGE_HEAD < size ? 0 : MESSAGE_HEAD + (size_t)size;
+}
+
+ssize_t receive_message(struct buffer *buffer, int fd)
+{
+	const short seen = poll_messages(fd);
+	socklen_t room = sizeof(int);
+	unsigned char *place;
+	uint32_t size;
+	ssize_t got;
+	int most = 0;
+
+	/* A peer that closed with unread data leaves an error, which precedes pending messages. */
+	if (seen & POLLERR)
+		(void)getsockopt(fd, SOL_SOCKET, SO_ERROR, &most, &room);
+	if (!(seen & MESSAGES_WAIT)) {
+		errno = EAGAIN;
+		return seen & (MESSAGES_OVER | POLLRDHUP | POLLHUP | POLLNVAL) ? 0 : -1;
+	}
+	/* For SOCK_SEQPACKET, FIONREAD counts the bytes of all messages. */
+	if (ioctl(fd, FIONREAD, &most))
+		return -1;
+	if (most > MESSAGE_MOST)
+		most = MESSAGE_MOST;
+	place = reserve_space(buffer, MESSAGE_HEAD + (size_t)most);
+	if (!place) {
+		errno = ENOMEM;
+		return -1;
+	}
+	got = recv(fd, place + MESSAGE_HEAD, (size_t)most, MSG_DONTWAIT | MSG_TRUNC);
+	if (got > most) {
+		errno = EMSGSIZE;
+		got = -1;
+	}
+	if (got < 0) {
+		if (!length_of(buffer))
+			clear(buffer);
+		return -1;
+	}
+	size = (uint32_t)got;
+	memcpy(place, &size, sizeof(size));
+	buffer->end += MESSAGE_HEAD + size;
+	return MESSAGE_HEAD + got;
+}
+
+ssize_t send_message(struct buffer *buffer, int fd)
+{
+	const size_t size = find_message(buffer), length = size - MESSAGE_HEAD;
+	const unsigned char *data = begin_of(buffer) + MESSAGE_HEAD;
+	const int more = (int)length;
+	ssize_t sent;
+
+	/* Check first: a send to a closed peer discards the messages not yet received. */
+	if (poll_messages(fd) & MESSAGES_OVER) {
+		errno = ECONNREFUSED;
+		return -1;
+	}
+	sent = send(fd, data, length, MSG_DONTWAIT | MSG_NOSIGNAL);
+	/* The original sender had a larger send buffer. */
+	if (sent < 0 && errno == EMSGSIZE &&
+	    (!setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, &more, sizeof(more)) ||
+	     !setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &more, sizeof(more))))
+		sent = send(fd, data, length, MSG_DONTWAIT | MSG_NOSIGNAL);
+	if (sent < 0)
+		return -1;
+	consume(buffer, size);
+	return sent;
+}
 
 static struct cut *cut_of(struct end *end)
 {

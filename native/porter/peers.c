@@ -7,7 +7,7 @@
  * from the cluster's key. The porter reconnects a broken line until ssid reports the node dead.
  */
 #include "porter.h"
-#include "line.h"
+#include "buffer.h"
 
 #include <arpa/inet.h>
 #include <netinet/in.h>
@@ -19,6 +19,15 @@ enum {
 	AGAIN_MS = 20,
 	LATER_MS = 20,
 	RESERVED = 1024,	/* only root may take ports below */
+	LEAST_READ = 64 * 1024,	/* the least room for one read */
+	/* A line's buffer takes several pieces of the largest frame before its contents have to move. */
+	LINE_ROOM = 2 * (sizeof(struct frame) + FRAME_MOST_DATA),
+};
+
+/* A stream that carries frames both ways. Unsent bytes wait in `out`. */
+struct line {
+	int fd;			/* -1: not connected */
+	struct buffer in, out;
 };
 
 struct peer {
@@ -71,6 +80,85 @@ static void set_up(int fd)
 	(void)setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, &room, sizeof(room));
 }
 
+/* -- frames on a line -------------------------------------------------------------------------- */
+
+static void line_drop(struct line *line)
+{
+	line->fd = close_one(line->fd);
+	clear(&line->in);
+	clear(&line->out);
+}
+
+/* Ignores errors: line_receive() detects a broken line. */
+static void line_flush(struct line *line)
+{
+	while (length_of(&line->out) && send_piece(&line->out, line->fd) >= 0)
+		;
+}
+
+/* Adds a frame of which the first `sent` bytes have gone. */
+static void line_add(struct line *line, const struct frame *head, const void *data, size_t sent)
+{
+	const size_t of_head = sent < sizeof(*head) ? sent : sizeof(*head), of_data = sent - of_head;
+
+	if (!append(&line->out, (const char *)head + of_head, sizeof(*head) - of_head) ||
+	    (head->length && !append(&line->out, (const char *)data + of_data, head->length - of_data)))
+		abort();
+}
+
+static void line_send(struct line *line, const struct frame *head, const void *data)
+{
+	const size_t before = length_of(&line->out);
+	struct iovec parts[] = {
+		{ .iov_base = line->out.data + line->out.begin, .iov_len = before },
+		{ .iov_base = (void *)(uintptr_t)head, .iov_len = sizeof(*head) },
+		{ .iov_base = (void *)(uintptr_t)data, .iov_len = head->length },
+	};
+	const struct msghdr message = { .msg_iov = parts, .msg_iovlen = 3 };
+	const ssize_t sent = sendmsg(line->fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
+	const size_t gone = sent < 0 ? 0 : (size_t)sent;
+
+	consume(&line->out, gone < before ? gone : before);
+	if (gone < before + sizeof(*head) + head->length)
+		line_add(line, head, data, gone < before ? 0 : gone - before);
+}
+
+/* Handles the events of poll(), and calls `take` with each frame; false if the line has ended. */
+static bool line_receive(struct line *line, short events, uint32_t owner,
+			 bool (*take)(uint32_t owner, const struct frame *head, const unsigned char *data))
+{
+	struct frame head;
+	unsigned char *place;
+	ssize_t got;
+
+	if (line->fd >= 0 && events & POLLOUT)
+		line_flush(line);
+	if (line->fd < 0 || !(events & ~POLLOUT))
+		return true;
+	place = reserve_space(&line->in, line->in.room ? LEAST_READ : LINE_ROOM);
+	if (!place)
+		abort();
+	got = recv(line->fd, place, line->in.room - line->in.end, MSG_DONTWAIT);
+	if (got < 0 && is_later())
+		return true;
+	if (got <= 0)
+		return false;
+	line->in.end += (size_t)got;
+	while (length_of(&line->in) >= sizeof(head)) {
+		memcpy(&head, begin_of(&line->in), sizeof(head));
+		if (head.length > FRAME_MOST_DATA)
+			return false;
+		if (length_of(&line->in) < sizeof(head) + head.length)
+			break;
+		if (!take(owner, &head, begin_of(&line->in) + sizeof(head)))
+			return false;
+		line->in.begin += sizeof(head) + head.length;
+	}
+	if (!length_of(&line->in))
+		line->in.begin = line->in.end = 0;
+	return true;
+}
+
 /* -- outgoing lines ---------------------------------------------------------------------------- */
 
 static void lose_line(struct peer *peer)
@@ -113,13 +201,11 @@ static void end_connect(struct peer *peer)
 	renew_requests(peer->about.owner);
 }
 
-static bool take_there(void *what, const struct frame *head, const unsigned char *data)
+static bool take_there(uint32_t owner, const struct frame *head, const unsigned char *data)
 {
-	const struct peer *peer = what;
-
 	if (head->type != FRAME_ANSWER && head->type != FRAME_PART)
 		return false;
-	take_answer(peer->about.owner, head, data);
+	take_answer(owner, head, data);
 	return true;
 }
 
@@ -129,39 +215,26 @@ static void on_outgoing(void *what, short events)
 
 	if (peer->connecting)
 		end_connect(peer);
-	else if (!line_receive(&peer->there, events, peer, take_there))
+	else if (!line_receive(&peer->there, events, peer->about.owner, take_there))
 		lose_line(peer);
 }
 
 /* -- incoming lines ---------------------------------------------------------------------------- */
 
 /* A call belongs to the line's peer, whatever owner the frame names. */
-static bool take_here(void *what, const struct frame *head, const unsigned char *data)
+static bool take_here(uint32_t owner, const struct frame *head, const unsigned char *data)
 {
-	const struct peer *peer = what;
 	struct frame theirs = *head;
 
-	theirs.owner = peer->about.owner;
-	switch (head->type) {
-	case FRAME_CALL:
-		begin_call(&theirs, data, false, -1);
-		return true;
-	case FRAME_CANCEL:
-		cancel_call(&theirs);
-		return true;
-	case FRAME_DONE:
-		forget_call(&theirs);
-		return true;
-	default:
-		return false;
-	}
+	theirs.owner = owner;
+	return serve_frame(&theirs, data, false, -1);
 }
 
 static void on_incoming(void *what, short events)
 {
 	struct peer *peer = what;
 
-	if (!line_receive(&peer->here, events, peer, take_here))
+	if (!line_receive(&peer->here, events, peer->about.owner, take_here))
 		line_drop(&peer->here);
 }
 
@@ -259,10 +332,10 @@ void set_peers(const struct frame_peer *list, size_t count)
 
 void ask(uint32_t owner, const struct frame *head, const void *data)
 {
-	struct peer *peer = find_peer(owner), self = { .about.owner = own_owner };
+	struct peer *peer = find_peer(owner);
 
 	if (owner == own_owner) {
-		(void)take_here(&self, head, data);
+		(void)take_here(owner, head, data);
 	} else if (peer) {
 		peer->wanted = true;
 		peer->is_late = false;

@@ -248,9 +248,8 @@ void run_calls(void);
 void await_calls(void);
 /* During a call's first attempt: the descriptor that came with the call, or -1. */
 extern int given_fd;
-void begin_call(const struct frame *head, const void *data, bool by_daemon, int fd);
-void cancel_call(const struct frame *head);
-void forget_call(const struct frame *head);
+/* Begins, cancels or forgets a call; false for a frame of another type. */
+bool serve_frame(const struct frame *head, const void *data, bool by_daemon, int fd);
 void end_removal(const struct frame *head);
 void drop_owner(uint32_t owner);
 void report_ends(void);

@@ -10,7 +10,7 @@
  */
 #include "calls.h"
 #include "requests.h"
-#include "../lib/messages.h"
+#include "messages.h"
 
 #include <limits.h>
 #include <sys/stat.h>
@@ -43,7 +43,7 @@ enum relay_flags {
 
 /*
  * A state file: this structure, the bytes on their way to the socket, and the bytes on their way
- * from the socket. Messages are as in ../lib/messages.h. ssi.node.objects.relay.saved is the same in Python.
+ * from the socket. Messages are as in messages.h. ssi.node.objects.relay.saved is the same in Python.
  */
 struct saved_relay {
 	uint32_t flags;

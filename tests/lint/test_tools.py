@@ -22,7 +22,7 @@ UNFORMATTED = """
     launcher/launcher.c launcher/launcher.h lib/levelled.c libssi/libssi.c libssi/ssi.h
     porter/callers.c porter/calls.c porter/calls.h porter/carried.c porter/channel.c
     porter/descriptors.c porter/fifo.c porter/file.c porter/frame.h porter/ipc.c porter/links.h
-    porter/loop.c porter/messages.c porter/peers.c porter/porter.h porter/queues.c
+    porter/loop.c porter/peers.c porter/porter.h porter/queues.c
     porter/ramfiles.c porter/relays.c porter/requests.c porter/requests.h porter/snapshots.c
     porter/syscalls.c porter/unix.c porter/unix.h porter/unixfiles.c porter/workers.c
     switch/switch.c

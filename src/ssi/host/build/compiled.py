@@ -71,7 +71,7 @@ def _list_c(patterns: str) -> tuple[Path, ...]:
 
 LAUNCHER = Product("usr/lib/ssi/launcher", _list_c("launcher/*"), STATIC)
 
-PORTER = Product("usr/lib/ssi/porter", _list_c("porter/* lib/buffer lib/messages"), STATIC)
+PORTER = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
 
 PRELOADED = tuple(
     Product(f"usr/lib/ssi/{name}.so", _list_c(f"lib/{name}"), SHARED)

@@ -7,15 +7,8 @@
 #ifndef SSI_MESSAGES_H
 #define SSI_MESSAGES_H
 
-#include <poll.h>
-#include <stdint.h>
-#include <sys/types.h>
-
+#include "porter.h"
 #include "buffer.h"
-
-#ifndef SO_SNDBUFFORCE
-#define SO_SNDBUFFORCE 32
-#endif
 
 enum {
 	MESSAGE_HEAD = sizeof(uint32_t),
