@@ -13,7 +13,6 @@
 #include <linux/fuse.h>
 #include <signal.h>
 #include <sys/syscall.h>
-#include <sys/uio.h>
 
 #define RESENT ((uint64_t)1 << 63)	/* set in the number of a request that the kernel repeats */
 #define WHOSE 0x80085301		/* ssid's own ioctl: returns a descriptor's handle */

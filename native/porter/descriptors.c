@@ -12,7 +12,6 @@
 #include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
-#include <sys/uio.h>
 #include <termios.h>
 
 bool has_offsets;
@@ -107,8 +106,7 @@ static void do_ioctl(struct call *call, int fd)
 	int result;
 
 	if (call->head.operation == OPERATION_IOCTL_VALUE) {
-		result = ioctl(fd, call->head.value, (unsigned long)call->head.size);
-		answer(call, result < 0 ? -errno : result, NULL, 0);
+		answer(call, failing(ioctl(fd, call->head.value, (unsigned long)call->head.size)), NULL, 0);
 		return;
 	}
 	memset(room, 0, call->head.size < sizeof(room) ? call->head.size : sizeof(room));
@@ -187,7 +185,7 @@ void attempt_on(struct call *call, int fd)
 		errno = ENOTTY;
 		result = -1;
 	}
-	answer(call, result < 0 ? -errno : result, NULL, 0);
+	answer(call, failing(result), NULL, 0);
 }
 
 /* The kernel answers both queries without waiting for a lock of the root or for ssid. */

@@ -33,14 +33,10 @@ static struct outcome open_fifo(const struct call *call, int root, bool waits)
 	return (struct outcome){ .result = fd < 0 ? -errno : 0, .fd = fd };
 }
 
-static void take(struct call *call, int64_t result, int fd)
+static void take(struct call *call, int fd)
 {
 	struct end like = { .kind = KIND_FIFO, .owner = call->head.owner, .fd = fd };
 
-	if (fd < 0) {
-		answer(call, result < 0 ? result : -EMFILE, NULL, 0);
-		return;
-	}
 	like.told = sizeof(struct file_name);
 	like.more = copy_of(call->data, like.told);
 	answer(call, (int64_t)add_end(like)->number, NULL, 0);

@@ -210,8 +210,8 @@ enum saying { IS_SAID, IS_GONE, IS_TOO_LARGE };
 struct kind {
 	/* Tries a call without blocking: answers, or names an event on which to try again. */
 	void (*attempt)(struct call *call);
-	/* Turns a worker's result and descriptor, if any, into the call's answer. Optional. */
-	void (*take)(struct call *call, int64_t result, int fd);
+	/* For workers that open something: turns the descriptor into the call's answer. */
+	void (*take)(struct call *call, int fd);
 	/* Frees the resources behind an end's `more`. */
 	void (*forget)(struct end *end);
 	/* For ends that work without calls: advances a pending end; may close the end. */

@@ -5,7 +5,6 @@
 #include "porter.h"
 
 #include <sys/mman.h>
-#include <sys/uio.h>
 
 void *map_file(const char *path, size_t size)
 {

@@ -136,7 +136,7 @@ static void want(struct relay *relay, struct request **place, uint8_t operation,
 	if (request->head.owner)
 		send_request(request);
 	else
-		end_lost(request);
+		finish_request(request, -EIO, NULL, 0);
 }
 
 /* -- one relay -------------------------------------------------------------------------------- */

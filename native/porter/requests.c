@@ -58,7 +58,7 @@ static void send_outcome(const struct request *request, int64_t result, const vo
 	notify_daemon(&head, data);
 }
 
-static void finish(struct request *request, int64_t result, const void *data, size_t length)
+void finish_request(struct request *request, int64_t result, const void *data, size_t length)
 {
 	if (request->state == REQUEST_SYSCALL)
 		answer_syscall(request, result, data, length);
@@ -69,11 +69,6 @@ static void finish(struct request *request, int64_t result, const void *data, si
 	else
 		answer_kernel(request, result, data, length);
 	end_request(request);
-}
-
-void end_lost(struct request *request)
-{
-	finish(request, -EIO, NULL, 0);
 }
 
 static void ask_cancel(const struct request *request)
@@ -102,7 +97,7 @@ void cancel_request(struct request *request)
 	if (request->head.owner)
 		ask_cancel(request);
 	else
-		finish(request, request->before ? (int64_t)request->before : -EINTR, NULL, 0);
+		finish_request(request, request->before ? (int64_t)request->before : -EINTR, NULL, 0);
 }
 
 /* -- where handles lead --------------------------------------------------------------------------- */
@@ -155,7 +150,7 @@ static void follow_routes(void)
 		if (request->state == REQUEST_DECIDED || request->state == REQUEST_OURS)
 			continue;
 		if (!route && !request->head.owner && (request->head.kind != KIND_IPC || knows_ipc)) {
-			finish(request, request->head.kind == KIND_IPC ? -EIDRM : -EIO, NULL, 0);
+			finish_request(request, request->head.kind == KIND_IPC ? -EIDRM : -EIO, NULL, 0);
 		} else if (route && route->owner && (request->head.owner != route->owner || request->head.end != end)) {
 			move_request(request, route->owner, end);
 			send_request(request);
@@ -221,9 +216,9 @@ void lose_requests(uint32_t owner)
 		if (request->state == REQUEST_DECIDED || request->head.owner != owner)
 			continue;
 		if (!route || !(route->flags & ROUTE_MOVES))
-			finish(request, -EIO, NULL, 0);
+			finish_request(request, -EIO, NULL, 0);
 		else if (request->cancelled)
-			finish(request, -EINTR, NULL, 0);
+			finish_request(request, -EINTR, NULL, 0);
 		else
 			move_request(request, 0, 0);
 	}
@@ -262,7 +257,7 @@ void ask_for_daemon(const struct frame *head, const void *data)
 	if (is_peer(head->owner))
 		send_request(request);
 	else
-		finish(request, -EIO, NULL, 0);
+		finish_request(request, -EIO, NULL, 0);
 }
 
 static bool is_done_with(const struct frame *head)
@@ -292,11 +287,11 @@ void take_answer(uint32_t owner, const struct frame *head, const void *data)
 		return;
 	request->head.value = head->value;
 	if (head->result < -MOST_ERRNO || head->result > INT64_MAX - (int64_t)request->before)
-		finish(request, -EIO, NULL, 0);
+		finish_request(request, -EIO, NULL, 0);
 	else if (head->result >= 0)
-		finish(request, head->result + (int64_t)request->before, data, length);
+		finish_request(request, head->result + (int64_t)request->before, data, length);
 	else
-		finish(request, request->before ? (int64_t)request->before : head->result, NULL, 0);
+		finish_request(request, request->before ? (int64_t)request->before : head->result, NULL, 0);
 	if (head->kept)
 		keep_object(owner, head->kind, (const unsigned char *)data + length, head->kept);
 }

@@ -59,8 +59,8 @@ void send_request(struct request *request);
 /* Makes a request end soon. */
 void cancel_request(struct request *request);
 void end_request(struct request *request);
-/* Fails a request that has no node to go to. */
-void end_lost(struct request *request);
+/* Gives the outcome to the kernel, the relay or ssid, and ends the request. */
+void finish_request(struct request *request, int64_t result, const void *data, size_t length);
 
 void answer_kernel(const struct request *request, int64_t result, const void *data, size_t length);
 /* Passes the request to ssid if the result needs a decision, and returns true then. */

@@ -6,8 +6,6 @@
  */
 #include "calls.h"
 
-#include <sys/uio.h>
-
 #define DIRECTORY "/run/ssi/objects"	/* ssi.node.porter.snapshots reads there */
 #define VERSION "/run/ssi/porter.version"
 

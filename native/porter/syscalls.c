@@ -72,12 +72,10 @@ static void respond(uint64_t id, int64_t result, uint32_t flags)
 	struct seccomp_notif_resp response = {
 		.id = id, .val = result < 0 ? 0 : result, .error = result < 0 ? (int32_t)result : 0, .flags = flags,
 	};
-	struct seccomp_notif *one = find_held(id);
 
 	/* The ioctl fails if the caller has been killed. */
 	(void)ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &response);
-	if (one)
-		forget_held(one);
+	end_syscall(id);
 }
 
 /* Copies from or to the caller's memory; returns the number of bytes. */

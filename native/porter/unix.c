@@ -187,7 +187,7 @@ static struct outcome connect_there(const struct call *call, int root, bool wait
 }
 
 /* Answers with the server's PID, user, group and supplementary groups. */
-static void take(struct call *call, int64_t result, int fd)
+static void take(struct call *call, int fd)
 {
 	static struct {
 		struct unix_peer peer;
@@ -197,10 +197,6 @@ static void take(struct call *call, int64_t result, int fd)
 	struct unix_connect options;
 	struct link *link;
 
-	if (fd < 0) {
-		answer(call, result < 0 ? result : -EMFILE, NULL, 0);
-		return;
-	}
 	memcpy(&options, call->data, sizeof(options));
 	link = add_link(call, options.type, CONNECTED, fd);
 	link->local_ended = options.type == SOCK_DGRAM;

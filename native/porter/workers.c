@@ -143,10 +143,12 @@ void on_worker(struct call *call)
 	if (!got)
 		packet.head = (struct frame){ .result = -EINTR };
 	call->value = packet.head.value;
-	if (kinds[call->head.kind]->take)
-		kinds[call->head.kind]->take(call, packet.head.result, fd);
-	else
+	if (!kinds[call->head.kind]->take)
 		answer(call, packet.head.result, packet.data, packet.head.length);
+	else if (fd < 0)
+		answer(call, packet.head.result < 0 ? packet.head.result : -EMFILE, NULL, 0);
+	else
+		kinds[call->head.kind]->take(call, fd);
 }
 
 /* -- holders ------------------------------------------------------------------------------------ */
