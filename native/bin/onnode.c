@@ -417,18 +417,21 @@ static int take_number(const char **list)
 	return (int)number;
 }
 
+/* Takes a sorted list, and closes the descriptors up to `last` that the list lacks. */
+static void close_unlisted(const char **list, unsigned int last)
+{
+	unsigned int first = 0;
+
+	for (int fd; (fd = take_number(list)) >= 0 && (unsigned int)fd <= last; first = (unsigned int)fd + 1)
+		if ((unsigned int)fd > first)
+			(void)syscall(__NR_close_range, first, (unsigned int)fd - 1, 0);
+	(void)syscall(__NR_close_range, first, last, 0);
+}
+
 /* In an orphaned fork: keeps the listed descriptors for their users on other nodes. */
 static void keep(pid_t ghost, const char *list)
 {
-	bool wanted[OURS] = { false };
-	int fd;
-
-	while ((fd = take_number(&list)) >= 0)
-		if (fd < OURS)
-			wanted[fd] = true;
-	for (fd = 0; fd < OURS; fd++)
-		if (!wanted[fd])
-			close(fd);
+	close_unlisted(&list, OURS - 1);
 	hello.keeps = (uint32_t)ghost;
 	untaken_count = 0;
 	/* A kill or a move of the ghost's group or session must not reach the fork. */
@@ -540,11 +543,6 @@ static void watch_parent(void)
 	(void)prctl(PR_SET_PDEATHSIG, (unsigned long)DEATH_NOTICE);
 }
 
-static void close_between(unsigned int first, unsigned int last)
-{
-	(void)syscall(__NR_close_range, first, last, 0);
-}
-
 /*
  * A process that has become its own ghost still has descriptors, alarms and signals that have moved
  * with the body. `words` list the descriptors to keep, and the pending signals to discard.
@@ -553,13 +551,9 @@ static void leave_rest(const char *words)
 {
 	const struct itimerval none = { 0 };
 	const struct timespec now = { 0 };
-	unsigned int first = 0;
 	int number;
 
-	for (; (number = take_number(&words)) >= 0; first = (unsigned int)number + 1)
-		if ((unsigned int)number > first)
-			close_between(first, (unsigned int)number - 1);
-	close_between(first, UINT_MAX);
+	close_unlisted(&words, UINT_MAX);
 	for (int which = ITIMER_REAL; which <= ITIMER_PROF; which++)
 		(void)syscall(__NR_setitimer, which, &none, NULL);
 	if (*words == ';')

@@ -118,22 +118,16 @@ static void reply(uint32_t kind, const char *key, pid_t pid, int status, int fd)
 	struct launcher_reply_packet packet = { .kind = kind, .pid = pid, .status = status };
 	struct iovec part = { .iov_base = &packet, .iov_len = sizeof(packet) };
 	union {
-		struct cmsghdr align;
-		char bytes[CMSG_SPACE(sizeof(int))];
-	} control = { .bytes = { 0 } };
+		struct cmsghdr head;
+		char bytes[CMSG_SPACE(sizeof(fd))];
+	} control = { .head = { .cmsg_len = CMSG_LEN(sizeof(fd)), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS } };
 	struct msghdr message = { .msg_iov = &part, .msg_iovlen = 1 };
 
 	memcpy(packet.key, key, strlen(key));
 	if (fd >= 0) {
-		struct cmsghdr *head;
-
-		message.msg_control = control.bytes;
-		message.msg_controllen = sizeof(control.bytes);
-		head = CMSG_FIRSTHDR(&message);
-		head->cmsg_level = SOL_SOCKET;
-		head->cmsg_type = SCM_RIGHTS;
-		head->cmsg_len = CMSG_LEN(sizeof(int));
-		memcpy(CMSG_DATA(head), &fd, sizeof(int));
+		memcpy(CMSG_DATA(&control.head), &fd, sizeof(fd));
+		message.msg_control = &control;
+		message.msg_controllen = sizeof(control);
 	}
 	/* If ssid is gone, the launcher repeats everything to the next ssid. */
 	if (daemon_fd >= 0)
@@ -704,8 +698,7 @@ static uint32_t read_ipc_range(void)
 
 	if (fd < 0)
 		return 0;
-	if (read(fd, text, sizeof(text) - 1) < 0)
-		text[0] = 0;
+	(void)!read(fd, text, sizeof(text) - 1);
 	close(fd);
 	return (uint32_t)strtoul(text, NULL, 10);
 }
@@ -772,7 +765,7 @@ static int begin_there(int userland)
 
 int main(int argc, char **argv)
 {
-	struct kept *own = calloc(1, sizeof(*own));
+	static struct kept own = { .key = "listener" };
 	uint32_t range;
 	int space;
 
@@ -789,7 +782,7 @@ int main(int argc, char **argv)
 	if (server < 0)
 		return fail(argv[3]);
 	/* The root may block while other nodes recover; the launcher must not wait for pages. */
-	if (!own || mlockall(MCL_CURRENT))
+	if (mlockall(MCL_CURRENT))
 		return fail("mlockall");
 	range = read_ipc_range();
 	if (setns(space, CLONE_NEWNS) || chdir("/") ||
@@ -798,10 +791,9 @@ int main(int argc, char **argv)
 	close(space);
 	if (settle())
 		return fail("signals");
-	own->fd = filter_install((uint32_t)strtoul(argv[1], NULL, 10) << PID_BITS, range);
-	if (own->fd < 0)
+	own.fd = filter_install((uint32_t)strtoul(argv[1], NULL, 10) << PID_BITS, range);
+	if (own.fd < 0)
 		return fail("the filter");
-	memcpy(own->key, "listener", sizeof("listener"));
-	kept = own;
+	kept = &own;
 	serve_forever();
 }
