@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 from pathlib import Path
@@ -39,18 +38,6 @@ def find_restarted(function: str, first: int) -> int:
     if "nanosleep" in function:
         return _CLOCK_NANOSLEEP if first < _MOST_CLOCKS else _NANOSLEEP
     return _POLL if "poll" in function else _FUTEX if "futex" in function else 0
-
-
-def limit(thread: int, nanoseconds: int) -> int:
-    """Return the longest wait of a thread in a held call: the thread may have moved."""
-    path = f"/proc/{thread}/wait_left_ns"
-    with contextlib.suppress(OSError):
-        left = int(read_text(path))
-        if 0 <= left < nanoseconds:
-            return left
-        # Record the wait for the thread's next node: the kernel does not know of this wait.
-        write_bytes(path, b"%d" % nanoseconds, 0)
-    return nanoseconds
 
 
 def leave(directory: Path, clocks: Clocks) -> None:
