@@ -88,6 +88,11 @@ class Fields:
     def dump(self) -> bytes:
         return b"".join(_dump(*one) for one in self._fields)
 
+    def dump_entry(self) -> bytes:
+        """Return the message as an image has it: behind its size."""
+        body = self.dump()
+        return _WORD.pack(len(body)) + body
+
 
 def _parse(data: bytes) -> Iterator[tuple[int, int, Value]]:
     at = 0
@@ -156,9 +161,13 @@ class Image:
             self.entries.append(Fields(body))
 
     def save(self) -> None:
-        bodies = (entry.dump() for entry in self.entries)
-        parts = (_WORD.pack(len(body)) + body for body in bodies)
-        write_bytes(self._path, self._head + b"".join(parts))
+        write_bytes(self._path, self._head + b"".join(entry.dump_entry() for entry in self.entries))
+
+
+def read(directory: Path, names: str) -> Iterator[Fields]:
+    """Yield each entry of the images of these names; raises OSError, ProtocolError."""
+    for path in directory.glob(names):
+        yield from Image(path).entries
 
 
 def edit(directory: Path, names: str) -> Iterator[Fields]:

@@ -22,7 +22,7 @@ from pathlib import Path
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.migration.criu import waits
 from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
-from ssi.node.migration.criu.images import Fields, Image, edit
+from ssi.node.migration.criu.images import Fields, Image, edit, read
 
 _TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
 _SECCOMP = 11, 12
@@ -102,8 +102,8 @@ def list_files(directory: Path) -> dict[int, tuple[int, int]]:
     """Return the file entry of each descriptor, and the entry's type."""
     return {
         entry.number(FD): (entry.number(FD_ID), entry.number(_FD_TYPE))
-        for path in directory.glob("fdinfo-*.img") for entry in Image(path).entries
-    }  # fmt: skip
+        for entry in read(directory, "fdinfo-*.img")
+    }
 
 
 def find_port(directory: Path, number: int) -> int:
@@ -116,13 +116,12 @@ def find_port(directory: Path, number: int) -> int:
 def list_pending(directory: Path) -> list[int]:
     """Return the signals pending for the process or its first thread, which move along."""
     found = []
-    for path in directory.glob("core-*.img"):
-        for core in Image(path).entries:
-            if core.has(_TASK):
-                for part, field in ((_TASK, _TASK_PENDING), (_THREAD, _THREAD_PENDING)):
-                    queue = Fields(Fields(core.text(part)).text(field))
-                    infos = (Fields(entry).text(1) for entry in queue.texts(1))
-                    found += [int.from_bytes(info[:4], "little") for info in infos]
+    for core in read(directory, "core-*.img"):
+        if core.has(_TASK):
+            for part, field in ((_TASK, _TASK_PENDING), (_THREAD, _THREAD_PENDING)):
+                queue = Fields(Fields(core.text(part)).text(field))
+                infos = (Fields(entry).text(1) for entry in queue.texts(1))
+                found += [int.from_bytes(info[:4], "little") for info in infos]
     return found
 
 

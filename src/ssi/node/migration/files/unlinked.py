@@ -18,13 +18,13 @@ import itertools
 import os
 import re
 import stat
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.criu import BY_INODE
-from ssi.node.migration.criu.images import Fields, Image, edit
+from ssi.node.migration.criu.images import Fields, Image, edit, read
 from ssi.node.migration.criu.rewrite import FILE_ID, NAME, REGULAR, SIZE, copy_entry
 from ssi.node.migration.files.belongings import identify
 from ssi.node.migration.files.links import DELETED, find_link
@@ -119,7 +119,7 @@ def _list_links(pid: int, directory: Path) -> dict[int, str]:
     found = {
         entry: f"/proc/{pid}/fd/{fd}" for fd, (entry, _) in rewrite.list_files(directory).items()
     }
-    for memory in _list_memory(directory):
+    for memory in read(directory, "mm-*.img"):
         for mapping in map(Fields, memory.texts(_MAPPINGS)):
             begin, end = mapping.number(_BEGIN), mapping.number(_END)
             if mapping.number(_STATUS) & _OF_FILE:
@@ -127,11 +127,6 @@ def _list_links(pid: int, directory: Path) -> dict[int, str]:
                 found.setdefault(mapping.number(_MAPPED), link)
         found.setdefault(memory.number(_PROGRAM), f"/proc/{pid}/exe")
     return found
-
-
-def _list_memory(directory: Path) -> Iterator[Fields]:
-    for path in directory.glob("mm-*.img"):
-        yield from Image(path).entries
 
 
 def keep_mapped(directory: Path, entries: Collection[int]) -> None:

@@ -62,11 +62,6 @@ def _receive_into(connection: socket.socket, view: memoryview) -> None:
         raise ProtocolError("the pages have no end")
 
 
-def _entry(fields: dict[int, int]) -> bytes:
-    body = Fields.of(fields).dump()
-    return _WORD.pack(len(body)) + body
-
-
 @dataclasses.dataclass(frozen=True, slots=True)
 class _Entry:
     """Consecutive pages and their flags."""
@@ -78,21 +73,6 @@ class _Entry:
     @property
     def size(self) -> int:
         return self.count * _PAGE if self.flags & _PRESENT else 0
-
-
-class _Spool:
-    """A queue of bytes in a memory file: ssid's heap would not give the memory back."""
-
-    def __init__(self) -> None:
-        self.fd = os.memfd_create("pages")
-        self._start = 0
-
-    def move_to(self, fd: int, size: int) -> None:
-        """Write the oldest `size` bytes to `fd`, and free their memory; raises OSError."""
-        end = self._start + size
-        while self._start < end:
-            self._start += os.sendfile(fd, self.fd, self._start, min(end - self._start, STEP))
-            syscall(_FALLOCATE, self.fd, _PUNCH_HOLE, 0, self._start)
 
 
 class _Memory:
@@ -107,13 +87,15 @@ class _Memory:
         self._made = 0
         self._early: collections.deque[_Entry] = collections.deque()
         """Pages that arrived before other pages that may have lower addresses."""
-        self._spool = _Spool()
-        """The contents of these pages."""
+        self._spool = os.memfd_create("pages")
+        """The contents of these pages: ssid's heap would not give the memory back."""
+        self._placed = 0
+        """The bytes of the spool that have gone into the image."""
 
     def begin(self, path: Path) -> None:
         self._map = path.open("xb")
         head = _WORD.pack(COMMON_MAGIC) + _WORD.pack(_PAGEMAP_MAGIC)
-        self._map.write(head + _entry({1: self._number}))
+        self._map.write(head + Fields.of({1: self._number}).dump_entry())
 
     def make_room(self, connection: socket.socket, size: int) -> None:
         """Allocate up to `size` bytes, until data arrives on the connection."""
@@ -134,11 +116,11 @@ class _Memory:
 
     def _map_entry(self, entry: _Entry) -> None:
         assert self._map
-        self._map.write(_entry({1: entry.address, 2: entry.count, 4: entry.flags}))
+        self._map.write(Fields.of({1: entry.address, 2: entry.count, 4: entry.flags}).dump_entry())
 
     def keep(self, connection: socket.socket, entry: _Entry) -> None:
         """Take pages whose place is not known yet."""
-        self._receive(connection, entry.size, self._spool.fd)
+        self._receive(connection, entry.size, self._spool)
         self._early.append(entry)
 
     def add(self, connection: socket.socket, entry: _Entry) -> None:
@@ -149,16 +131,19 @@ class _Memory:
 
     def place_early(self, below: int) -> None:
         """Have the pages that came early be there, up to an address."""
-        size = 0
+        end = self._placed
         while self._early and self._early[0].address < below:
             entry = self._early.popleft()
             self._map_entry(entry)
-            size += entry.size
-        self._spool.move_to(self._pages.fileno(), size)
+            end += entry.size
+        while self._placed < end:
+            size = min(end - self._placed, STEP)
+            self._placed += os.sendfile(self._pages.fileno(), self._spool, self._placed, size)
+            syscall(_FALLOCATE, self._spool, _PUNCH_HOLE, 0, self._placed)
 
     def close(self) -> None:
         """Truncate the image to its pages; remove the image if `begin` was never called."""
-        os.close(self._spool.fd)
+        os.close(self._spool)
         if self._made > self._pages.tell():
             self._pages.truncate()
         self._pages.close()
