@@ -32,19 +32,12 @@ class Clocks:
         return Clocks(self.monotonic + passed, self.boot + passed, real)
 
 
-def parse_offsets(text: str) -> tuple[int, int]:
-    """Return by how much monotonic and boot clocks are ahead of the node's: timens_offsets."""
-    found = {"monotonic": 0, "boottime": 0}
-    for line in text.splitlines():
-        name, seconds, nanoseconds = line.split()
-        found[name] = int(seconds) * SECOND + int(nanoseconds)
-    return found["monotonic"], found["boottime"]
-
-
 def read_clocks(pid: int) -> Clocks:
     """Return the clocks of a process; raises OSError."""
-    monotonic, boot = parse_offsets(read_text(f"/proc/{pid}/timens_offsets"))
-    return Clocks(
-        time.clock_gettime_ns(time.CLOCK_MONOTONIC) + monotonic,
-        time.clock_gettime_ns(time.CLOCK_BOOTTIME) + boot, time.time_ns(),
-    )  # fmt: skip
+    ahead = {"monotonic": 0, "boottime": 0}
+    for line in read_text(f"/proc/{pid}/timens_offsets").splitlines():
+        name, seconds, nanoseconds = line.split()
+        ahead[name] = int(seconds) * SECOND + int(nanoseconds)
+    monotonic = time.clock_gettime_ns(time.CLOCK_MONOTONIC) + ahead["monotonic"]
+    boot = time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ahead["boottime"]
+    return Clocks(monotonic, boot, time.time_ns())

@@ -11,7 +11,7 @@ import select
 import signal
 from collections.abc import Awaitable, Callable, Collection
 
-from ssi.node.base.processes import is_ending, read_stat, start_of
+from ssi.node.base.processes import count_ran_s, is_ending, read_stat, start_of
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.process.device import get_descriptor
 
@@ -20,8 +20,6 @@ STILL_S = 120.0
 while during its recovery by other nodes."""
 
 GHOST = "/usr/bin/onnode"
-_UTIME, _STIME = 11, 12
-"""Places in /proc/PID/stat, behind the name."""
 
 
 class Fate(enum.Enum):
@@ -113,13 +111,12 @@ async def wait_first(
             task.add_done_callback(lambda task: task.cancelled() or task.exception())
 
 
-def spent(*pids: int) -> int:
-    """Return how much of the CPU processes have used, in ticks."""
-    total = 0
+def spent(*pids: int) -> float:
+    """Return how much of the CPU processes have used, in seconds."""
+    total = 0.0
     for pid in pids:
         with contextlib.suppress(OSError, IndexError):
-            fields = read_stat(pid)
-            total += int(fields[_UTIME]) + int(fields[_STIME])
+            total += count_ran_s(read_stat(pid))
     return total
 
 

@@ -14,7 +14,6 @@ import ctypes
 import dataclasses
 import errno
 import os
-import re
 import stat
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
@@ -30,7 +29,6 @@ from ssi.node.userland.root import SYSROOT
 
 _AT_FDCWD, _AT_SYMLINK_FOLLOW = -100, 0x400
 _MOST_BYTES = 128
-_MAPPING = re.compile(r"([0-9a-f]+)-([0-9a-f]+)")
 
 
 class _Handle(ctypes.Structure):
@@ -188,10 +186,8 @@ def _read_descriptors(pid: int) -> Iterator[tuple[int, File | None]]:
 
 def _read_mappings(pid: int) -> Iterator[Mapping_]:
     for name in os.listdir(f"/proc/{pid}/map_files"):
-        found = _MAPPING.fullmatch(name)
-        if found:
-            file = _read_file(pid, f"map_files/{name}")
-            yield int(found[1], 16), int(found[2], 16), file
+        begin, end = name.split("-")
+        yield int(begin, 16), int(end, 16), _read_file(pid, f"map_files/{name}")
 
 
 def _locate(path: str) -> str:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 from collections.abc import Iterator
@@ -19,16 +20,13 @@ def find_link(pid: int, path: str, inode: int) -> str:
 
     Raises CannotMove.
     """
-    directory = Path(path.removesuffix(DELETED)).parent
-    try:
-        with os.scandir(f"/proc/{pid}/root{directory}") as entries:
-            name = next((entry.name for entry in entries if entry.inode() == inode), None)
-    except OSError:
-        name = None
-    if name is None:
-        path = path.removesuffix(DELETED)
-        raise CannotMove(f"its file {path} has another name now, in another directory")
-    return str(directory / name)
+    path = path.removesuffix(DELETED)
+    directory = Path(path).parent
+    with contextlib.suppress(OSError), os.scandir(f"/proc/{pid}/root{directory}") as entries:
+        for entry in entries:
+            if entry.inode() == inode:
+                return str(directory / entry.name)
+    raise CannotMove(f"its file {path} has another name now, in another directory")
 
 
 def find_obstacles(pid: int) -> Iterator[str]:

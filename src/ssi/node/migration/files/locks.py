@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import enum
 import errno
 import fcntl
 import itertools
@@ -46,13 +45,8 @@ _F_OFD_SETLKW = 38
 _LOCK = re.compile(r"^lock:\s+\d+: (\w+)\s+\w+\s+\w+ \S+ [0-9a-f]+:[0-9a-f]+:(\d+) ", re.MULTILINE)
 _WAITING = re.compile(r"^(\d+) .* nodeid (\d+) pid (\d+) .*\bWAITING\b", re.MULTILINE)
 
-
-class Kind(enum.StrEnum):
-    """The kernel's name for a kind of lock."""
-
-    FLOCK = "FLOCK"
-    POSIX = "POSIX"
-    OFD = "OFDLCK"
+KINDS = frozenset({"FLOCK", "POSIX", "OFDLCK"})
+"""The kernel's names for the kinds of locks that can move."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -87,7 +81,7 @@ def find_obstacles(pid: int) -> Iterator[str]:
     sharers = find_sharers(pid, {lock.fd for lock in held})
     for lock in held:
         what = f"the process holds a lock of {lock.path}"
-        if lock.kind not in set(Kind):
+        if lock.kind not in KINDS:
             yield f"{what}, a {lock.kind.lower()}"
         elif not is_on_root(lock.path, Path(f"/proc/{pid}/fd/{lock.fd}").stat()):
             yield what

@@ -41,24 +41,18 @@ def make(name: str) -> Path:
     return directory
 
 
-def needed(pages: int, *, lazy: bool = False) -> int:
-    """Return how many bytes the restore of a process with so many pages takes.
-
-    Pages that a pager fetches later are not in the images.
-    """
-    size = pages * mmap.PAGESIZE
-    return size + (0 if lazy else min(size, AT_ONCE)) + SPARE
-
-
 def check(pages: int, promised: int = 0, *, lazy: bool = False) -> None:
     """Raise CannotMove if there is no room here for a process with so many pages.
 
-    `promised` is the number of pages still to come for other processes.
+    `promised` is the number of pages still to come for other processes. With `lazy` a pager
+    fetches the pages later, so they are not in the images.
     """
+    size = pages * mmap.PAGESIZE
+    wanted = size + (0 if lazy else min(size, AT_ONCE)) + SPARE
     fields = dict(line.split(":") for line in read_text("/proc/meminfo").splitlines())
     available, swap = (int(fields[name].split()[0]) for name in ("MemAvailable", "SwapFree"))
     # Swap is compressed memory: a swapped page takes about half of its size.
     free = (available + swap // 2) * 1024 - promised * mmap.PAGESIZE
-    if (wanted := needed(pages, lazy=lazy)) > free:
+    if wanted > free:
         mib = [each // 2**20 for each in (wanted, free)]
         raise CannotMove(f"the process takes {mib[0]} MiB there to come, and {mib[1]} MiB are free")

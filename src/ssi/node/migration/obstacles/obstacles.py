@@ -57,6 +57,7 @@ from ssi.node.userland.root import SYSROOT, USERLAND
 STILL_S = 5
 """An inspection that has used no CPU time for so long waits for the root."""
 MOST = 20
+"""No more reasons than a person reads, and a message takes."""
 MAX_INSPECTIONS = 10
 NAMESPACES = {
     "mnt": "mount", "net": "network", "user": "user", "pid": "PID", "pid_for_children": "PID",
@@ -156,7 +157,10 @@ class Obstacles(Inspector):
         if not tracer and (found := await threads.find_obstacles(pid)):
             return pinned + found
         look = functools.partial(self._inspect, pid, tracer, to_leave=to_leave)
-        return _shorten(pinned + await _run_unless_blocked(look))
+        found = pinned + await _run_unless_blocked(look)
+        if len(found) > MOST:
+            found[MOST:] = [f"{len(found) - MOST} more like these"]
+        return found
 
     def _inspect(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
         if pid < RANGE or _is_kernels(pid):
@@ -201,11 +205,6 @@ async def _run_unless_blocked(look: Callable[[], list[str]]) -> list[str]:
         return task.result()
     finally:
         task.cancel()
-
-
-def _shorten(found: list[str]) -> list[str]:
-    """Return no more reasons than a person reads, and a message takes."""
-    return found if len(found) <= MOST else [*found[:MOST], f"{len(found) - MOST} more like these"]
 
 
 async def ask_about(foreign: Foreign, request: Inquiry) -> Reply:
