@@ -8,7 +8,6 @@ import errno
 import fcntl
 import os
 import stat
-import struct
 import termios
 from collections.abc import Iterator
 from pathlib import Path
@@ -69,7 +68,7 @@ def is_terminal(pid: int, fd: int) -> bool:
         if not stat.S_ISCHR(Path(f"/proc/{pid}/fd/{fd}").stat().st_mode):
             return False
         with duplicated(pid, fd) as mine:
-            fcntl.ioctl(mine, termios.TCGETS, bytes(struct.calcsize("60s")))
+            fcntl.ioctl(mine, termios.TCGETS, bytes(60))
     except OSError as error:
         # A terminal that has hung up still counts.
         return error.errno == errno.EIO

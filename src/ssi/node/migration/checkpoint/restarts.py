@@ -20,7 +20,7 @@ import platform
 import resource
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 from ssi.common.errors import NodeLost
@@ -29,6 +29,7 @@ from ssi.node.base.exits import read_zombie
 from ssi.node.base.pids import any_pid, origin_of
 from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_record
+from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.migration.checkpoint import saved as files
@@ -171,9 +172,8 @@ class Restarts:
 
     # -- restoring -------------------------------------------------------------------------------
 
-    @contextlib.contextmanager
-    def _expecting(self, restart: _Restart) -> Iterator[None]:
-        """Make the process known to the rest of ssid, and answer the plugin."""
+    async def _restore(self, restart: _Restart, start: Start) -> None:
+        # Make the process known to the rest of ssid, and answer the plugin.
         if origin_of(restart.pid) != self._locator.node:
             bodies = self._locator.bodies
             new = bodies.make(secrets.token_hex(8), 0, life.Phase.ARRIVING)
@@ -181,26 +181,22 @@ class Restarts:
         self._locator.arriving.add(restart.pid)
         self._barrier.moves[restart.directory.name] = restart.on_question
         try:
-            yield
+            await self._locator.notify_move(restart.pid)
+            # The threads may have PIDs of any node.
+            with any_pid(self._locator.node, rewrite.find_highest(restart.directory)):
+                await self._start(restart, start)
+                await self._check_held(restart)
+            await self._begin(restart)
+        except BaseException:
+            restart.reach(Stage.ENDS)
+            if restart.body:
+                self._locator.bodies.apply(restart.body, life.on_drop)
+            raise
+        else:
+            restart.reach(Stage.CONTINUES)
         finally:
             del self._barrier.moves[restart.directory.name]
             self._locator.arriving.discard(restart.pid)
-
-    async def _restore(self, restart: _Restart, start: Start) -> None:
-        with self._expecting(restart):
-            try:
-                await self._locator.notify_move(restart.pid)
-                # The threads may have PIDs of any node.
-                with any_pid(self._locator.node, rewrite.find_highest(restart.directory)):
-                    await self._start(restart, start)
-                    await self._check_held(restart)
-                await self._begin(restart)
-            except BaseException:
-                restart.reach(Stage.ENDS)
-                if restart.body:
-                    self._locator.bodies.apply(restart.body, life.on_drop)
-                raise
-            restart.reach(Stage.CONTINUES)
 
     async def _start(self, restart: _Restart, start: Start) -> None:
         """Create and restore the process; raises CannotMove unless the process ends up held."""
@@ -210,17 +206,18 @@ class Restarts:
             if failure != errno.EEXIST:
                 break
         if failure:
-            _raise_failure(restart.pid, failure)
-        child = Watched(restart.pid)
-        try:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(READY_S):
-                    await wait_first([child.ended.wait(), restart.wait(Stage.READY)])
+            reasons = {
+                # For example by a group or a session whose leader has ended.
+                errno.EEXIST: f"PID {restart.pid} is in use on this node",
+                errno.EPERM: "the caller may get no new privileges here, which `restart` needs",
+            }
+            other = f"no process {restart.pid} can be made: {os.strerror(failure)}"
+            raise CannotMove(reasons.get(failure, other), number=failure)
+        with contextlib.closing(Watched(restart.pid)) as child:
+            await wait_at_most(READY_S, wait_first([child.ended.wait(), restart.wait(Stage.READY)]))
             if restart.stage < Stage.READY:
                 child.kill()
                 raise CannotMove(criu.read_errors(restart.directory))
-        finally:
-            child.close()
 
     async def _check_held(self, restart: _Restart) -> None:
         """Raise CannotMove unless the held process has only permitted rights and files."""
@@ -249,16 +246,6 @@ class Restarts:
                 raise CannotMove(f"PID {restart.pid} is taken on node{home}", number=errno.EEXIST)
         self._locator.bodies.begin(body)
         self._locator.bodies.apply(body, life.on_orphan)
-
-
-def _raise_failure(pid: int, failure: int) -> None:
-    reasons = {
-        # For example by a group or a session whose leader has ended.
-        errno.EEXIST: f"PID {pid} is in use on this node",
-        errno.EPERM: "the caller may get no new privileges here, which `restart` needs",
-    }
-    other = f"no process {pid} can be made: {os.strerror(failure)}"
-    raise CannotMove(reasons.get(failure, other), number=failure)
 
 
 def check_rights(saved: Saved, caller: Caller) -> None:

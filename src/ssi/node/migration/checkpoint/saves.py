@@ -12,7 +12,6 @@ import contextlib
 import dataclasses
 import errno
 import functools
-import logging
 import os
 import platform
 import secrets
@@ -42,8 +41,6 @@ from ssi.node.migration.move.dumps import STAYS, Dump, Dumps
 from ssi.node.migration.obstacles.obstacles import Inspector, ListObstacles, Obstacles
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.location import Locator
-
-logger = logging.getLogger(__name__)
 
 ANSWER_S = 600.0
 """The time for the caller to get the file onto the disk, if the process waits for the file."""
@@ -127,7 +124,6 @@ class Saves(Inspector):
         self, foreign: Foreign, locator: Locator, dumps: Dumps, obstacles: Obstacles, ics: Ics
     ) -> None:
         super().__init__(ListSaveObstacles, check_owner, self._find, foreign, ics)
-        self._foreign = foreign
         self._locator = locator
         self._dumps = dumps
         self._obstacles = obstacles
@@ -207,18 +203,15 @@ class Saves(Inspector):
                 write_bytes(dump.directory / _ABOUT, wire.encode(about))
                 await transfer.alone(connection, transfer.send_images, dump.directory)
                 await call.send(Sent())
-                await self._await_end(call, dump)
+                # Wait until the file is written.
+                async with asyncio.timeout(ANSWER_S):
+                    end = await call.receive(End)
+                if end and end.kill:
+                    dump.decide(Answer(Verdict.KILL))
         except OSError as error:
             raise CannotMove(f"node{call.node} is out of reach: {error}") from error
         finally:
             await self._dumps.end(dump)
-
-    async def _await_end(self, call: Call, dump: Dump) -> None:
-        """Wait until the file is written, and end the process if that is wished."""
-        async with asyncio.timeout(ANSWER_S):
-            end = await call.receive(End)
-        if end and end.kill:
-            dump.decide(Answer(Verdict.KILL))
 
     async def _inspect_frozen(self, dump: Dump, caller: Caller) -> None:
         """Repeat the checks, as the process has run since; raises CannotMove."""
