@@ -15,6 +15,7 @@ from ssi.common.tail import Tail
 from ssi.common.watch import Watch
 from ssi.node.base import processes
 from ssi.node.base.logs import NodeLog
+from ssi.node.base.waiting import wait_readable
 
 FILES = {
     "corosync": Path("/var/log/cluster/corosync.log"),
@@ -79,12 +80,9 @@ async def follow(log: NodeLog, *, at_end: bool) -> None:
         path.touch()
     tails = {source: Tail(path, at_end=at_end) for source, path in FILES.items()}
     watch = Watch(FILES.values())
-    changed = asyncio.Event()
-    asyncio.get_running_loop().add_reader(watch.fileno(), changed.set)
     try:
         while True:
             watch.clear()
-            changed.clear()
             seen_us = now_us()
             for source, tail in tails.items():
                 for line in tail.read_lines():
@@ -93,9 +91,8 @@ async def follow(log: NodeLog, *, at_end: bool) -> None:
                         log.add_line(time_us, source, part)
                 limit_size(FILES[source], tail)
             await asyncio.sleep(PAUSE_S)
-            await changed.wait()
+            await wait_readable(watch.fileno())
     finally:
-        asyncio.get_running_loop().remove_reader(watch.fileno())
         watch.close()
         for tail in tails.values():
             tail.close()
