@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import itertools
 import os
 import signal
@@ -66,13 +67,7 @@ def start_in_userland(launcher: Launcher, program: Program) -> Start:
     async def start(fds: Sequence[int]) -> Child:
         key = f"{PREFIX}{next(_numbers)}"
         pid = await launcher.start(key, program, fds)
-
-        async def wait() -> int:
-            status = os.waitstatus_to_exitcode(await launcher.wait(key))
-            launcher.forget(key)
-            return status
-
-        return Child(pid, wait)
+        return Child(pid, functools.partial(_collect, launcher, key))
 
     return start
 
@@ -83,17 +78,15 @@ async def forget_orphans(launcher: Launcher) -> None:
     await launcher.wait_connected()
     async with asyncio.TaskGroup() as group:
         for key in launcher.keys:
-            if _is_before(key, began):
-                group.create_task(_forget(launcher, key))
+            if key.startswith(PREFIX) and int(key.removeprefix(PREFIX)) < began:
+                group.create_task(_collect(launcher, key))
 
 
-def _is_before(key: str, began: int) -> bool:
-    return key.startswith(PREFIX) and int(key.removeprefix(PREFIX)) < began
-
-
-async def _forget(launcher: Launcher, key: str) -> None:
-    await launcher.wait(key)
+async def _collect(launcher: Launcher, key: str) -> int:
+    """Wait for the end of a command, and forget the command; return its status."""
+    status = await launcher.wait(key)
     launcher.forget(key)
+    return os.waitstatus_to_exitcode(status)
 
 
 class Command:

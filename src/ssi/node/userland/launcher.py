@@ -23,6 +23,7 @@ from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.node.base.peer import read_peer
 from ssi.node.base.processes import is_ending, reap, start_process
+from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_until
 from ssi.node.userland.root import SYSROOT, USERLAND
 
@@ -215,23 +216,22 @@ class Launcher:
                 raise SsiError(f"{PROGRAM} does not answer", hint="see /run/ssi/daemons.log")
             # The launcher continues in a child of that process, and may answer before its end.
             await wait_until(lambda: reap(started), timeout_s=CONNECT_S)
-        self._take(connection)
-        await self._changes.wait_for(lambda: self._listed or self._socket is None)
+        await self._take(connection)
 
     async def connect(self) -> None:
         """Connect to a stand-in; raises OSError if the stand-in does not exist."""
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_CLOEXEC)
         connection.connect(os.fspath(self._path))
         self._is_stand_in = True
-        self._take(connection)
-        await self._changes.wait_for(lambda: self._listed or self._socket is None)
+        await self._take(connection)
 
-    def _take(self, connection: socket.socket) -> None:
+    async def _take(self, connection: socket.socket) -> None:
         connection.setblocking(False)
         self.pid = read_peer(connection).pid
         self._socket = connection
         self._listed = False
         asyncio.get_running_loop().add_reader(connection, self._read)
+        await self._changes.wait_for(lambda: self._listed or self._socket is None)
 
     async def wait_connected(self) -> None:
         """Wait until the launcher has reported its jobs and kept descriptors."""
@@ -310,14 +310,11 @@ class Launcher:
 
     async def wait(self, key: str) -> int:
         """Wait until the job under `key` has ended; return its status in waitpid's form."""
-        await self._changes.wait_for(lambda: self._status_of(key) is not None)
-        status = self._status_of(key)
-        assert status is not None
-        return status
-
-    def _status_of(self, key: str) -> int | None:
-        job = self._jobs.get(key)
-        return job.status if job else LOST << 8
+        while job := self._jobs.get(key):
+            if job.status is not None:
+                return job.status
+            await self._changes.wait()
+        return LOST << 8
 
     def forget(self, key: str) -> None:
         """Forget the ended job under `key`, so that the key may be used again."""
@@ -347,12 +344,9 @@ class Launcher:
         if len(packet) + len(details) <= MAX_PACKET:
             self._send(packet + details, fds)
             return
-        file = os.memfd_create("start", os.MFD_CLOEXEC)
-        try:
+        with closing_fd(os.memfd_create("start", os.MFD_CLOEXEC)) as file:
             os.write(file, details)
             self._send(packet, [file, *fds])
-        finally:
-            os.close(file)
 
     def _send(self, data: bytes, fds: Sequence[int] = ()) -> None:
         if self._socket is None:

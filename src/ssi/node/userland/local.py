@@ -19,6 +19,7 @@ import socket
 from collections.abc import Awaitable, Callable, Mapping
 
 from ssi.common import frames
+from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.frames import Given, Reply
 from ssi.node.base.accepting import attend
@@ -65,7 +66,7 @@ class Inbox:
         self._signals: collections.deque[Signal] = collections.deque()
         self._input: collections.deque[bytes] = collections.deque()
         self._reports: collections.deque[bytes] = collections.deque()
-        self._more = asyncio.Event()
+        self._changes = Changes()
         self._free = frames.WINDOW
         self._ended = False
 
@@ -88,7 +89,7 @@ class Inbox:
                 self._put_signal(frames.parse_number(data))
             case _:
                 raise ProtocolError(f"a frame of kind {kind} with {len(data)} bytes")
-        self._more.set()
+        self._changes.notify()
 
     def _put_signal(self, number: int) -> None:
         if not 1 <= number <= MAX_SIGNAL:
@@ -100,28 +101,23 @@ class Inbox:
     async def receive(self) -> bytes | Signal:
         """Return the next signal, or else the next bytes; empty bytes are the end of input."""
         # Ctrl-C must not wait behind unread input.
-        await self._wait_for(lambda: self._signals or self._input)
+        await self._changes.wait_for(lambda: bool(self._signals or self._input))
         return self._signals.popleft() if self._signals else self._take_input()
 
     async def receive_signal(self) -> Signal:
         """Return the next signal, regardless of pending input."""
-        await self._wait_for(lambda: self._signals)
+        await self._changes.wait_for(lambda: bool(self._signals))
         return self._signals.popleft()
 
     async def receive_input(self) -> bytes:
         """Return the next bytes, regardless of pending signals; empty at the end of input."""
-        await self._wait_for(lambda: self._input)
+        await self._changes.wait_for(lambda: bool(self._input))
         return self._take_input()
 
     async def receive_report(self) -> bytes:
         """Return the next report of a ghost."""
-        await self._wait_for(lambda: self._reports)
+        await self._changes.wait_for(lambda: bool(self._reports))
         return self._reports.popleft()
-
-    async def _wait_for(self, has: Callable[[], object]) -> None:
-        while not has():
-            self._more.clear()
-            await self._more.wait()
 
     def _take_input(self) -> bytes:
         data = self._input.popleft()
@@ -378,7 +374,6 @@ def _name(peer: Peer) -> str:
 def _turn_away(connection: socket.socket) -> None:
     text = b"too many requests of yours are under way\n"
     with contextlib.suppress(OSError):
-        connection.setblocking(False)
         connection.send(
             frames.encode_frame(Reply.STDERR, text) + frames.encode_frame(Reply.END, bytes([BUSY]))
         )

@@ -12,6 +12,7 @@ import os
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_until
 
@@ -46,8 +47,7 @@ def is_mounted(path: Path = SYSROOT) -> bool:
 
 def _call_mount(source: str, path: Path, kind: str, flags: int, options: str) -> int:
     """Call mount(2); return its errno, or 0."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    failed = libc.mount(source.encode(), os.fsencode(path), kind.encode(), flags, options.encode())
+    failed = LIBC.mount(source.encode(), os.fsencode(path), kind.encode(), flags, options.encode())
     return ctypes.get_errno() if failed else 0
 
 
@@ -126,16 +126,12 @@ async def mount_root(device: str) -> None:
     await asyncio.to_thread(_mount, device)
 
 
-def _count_journals() -> int:
-    return len(list((META / "jindex").glob("journal*")))
-
-
 async def add_journals(wanted: int) -> None:
     """Ensure that the mounted root has at least `wanted` journals."""
     META.mkdir(exist_ok=True)
     await run("mount", "-t", "gfs2meta", os.fspath(SYSROOT), os.fspath(META))
     try:
-        missing = wanted - _count_journals()
+        missing = wanted - len(list((META / "jindex").glob("journal*")))
     finally:
         await run("umount", os.fspath(META))
     if missing > 0:

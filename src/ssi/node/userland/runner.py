@@ -90,9 +90,7 @@ class Runner:
             request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
             request.umask,
         )  # fmt: skip
-        return await self._run(call, program)
 
-    async def _run(self, call: Call, program: Program) -> int:
         async def send(name: str, data: bytes) -> None:
             await call.send(
                 FromCommand(stdout=data) if name == "stdout" else FromCommand(stderr=data)

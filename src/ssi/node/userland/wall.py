@@ -39,13 +39,8 @@ def wall(node: str, text: str) -> None:
     """Write `text` to each terminal; bytes that a terminal does not take at once are lost."""
     when = time.strftime("%H:%M:%S", time.gmtime())
     message = f"\a\n\nBroadcast message from root@{node} ({when} UTC):\n\n{text}\n\n"
+    flags = os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC
     for device in _find_devices():
-        path = _find_path(device)
-        with contextlib.suppress(OSError):
-            if path is not None:
-                _write(path, message.replace("\n", "\r\n").encode())
-
-
-def _write(path: Path, data: bytes) -> None:
-    with closing_fd(os.open(path, os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)) as fd:
-        os.write(fd, data)
+        if path := _find_path(device):
+            with contextlib.suppress(OSError), closing_fd(os.open(path, flags)) as fd:
+                os.write(fd, message.replace("\n", "\r\n").encode())

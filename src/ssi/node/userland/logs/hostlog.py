@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import dataclasses
 
 from ssi.common.hostmessages import Log
@@ -38,44 +39,35 @@ class Allowance:
         return True
 
 
-@dataclasses.dataclass(slots=True)
-class _Source:
-    allowance: Allowance
-    left_out: int = 0
-
-
 class HostLog:
     """An outlet of the node's log that drops log lines which would overload the serial line."""
 
     def __init__(self, host: HostLine) -> None:
         self._host = host
         self._loop = asyncio.get_running_loop()
-        self._sources: dict[str, _Source] = {}
+        self._allowances: dict[str, Allowance] = {}
+        self._left_out: collections.Counter[str] = collections.Counter()
 
     def __call__(self, line: LogLine) -> None:
         """Send `line`, or count it as left out."""
-        source = self._sources.get(line.source)
-        if source is None:
-            source = self._sources[line.source] = _Source(Allowance(self._loop.time()))
-        if source.left_out == 0 and self._send(source, line):
-            return
-        if source.left_out == 0:
-            self._loop.call_later(AGAIN_S, self._resume, source, line)
-        source.left_out += 1
+        if not self._left_out[line.source]:
+            if self._send(line):
+                return
+            self._loop.call_later(AGAIN_S, self._resume, line)
+        self._left_out[line.source] += 1
 
-    def _resume(self, source: _Source, last: LogLine) -> None:
-        """Report how many lines were left out, and resume sending."""
-        note = dataclasses.replace(
-            last, time_us=now_us(), text=f"{source.left_out} lines left out here"
-        )
-        if self._send(source, note):
-            source.left_out = 0
+    def _resume(self, last: LogLine) -> None:
+        """Report how many lines of a source were left out, and resume sending."""
+        text = f"{self._left_out[last.source]} lines left out here"
+        if self._send(dataclasses.replace(last, time_us=now_us(), text=text)):
+            del self._left_out[last.source]
         else:
-            self._loop.call_later(AGAIN_S, self._resume, source, last)
+            self._loop.call_later(AGAIN_S, self._resume, last)
 
-    def _send(self, source: _Source, line: LogLine) -> bool:
-        size = len(line.text) + 100
-        if self._host.waiting() > BEHIND or not source.allowance.take(size, self._loop.time()):
+    def _send(self, line: LogLine) -> bool:
+        size, now_s = len(line.text) + 100, self._loop.time()
+        allowance = self._allowances.setdefault(line.source, Allowance(now_s))
+        if self._host.waiting() > BEHIND or not allowance.take(size, now_s):
             return False
         self._host.send(Log(line.time_us, line.view, line.source, line.text))
         return True

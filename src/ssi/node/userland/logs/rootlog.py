@@ -14,6 +14,7 @@ import fcntl
 import os
 
 from ssi.common.logline import LogLine
+from ssi.node.base.smallfiles import closing_fd
 from ssi.node.userland.root import userland_argv
 
 LIMIT = 1 << 20
@@ -98,24 +99,21 @@ class RootLog:
         process: asyncio.subprocess.Process | None = None
         read_end, self._pipe = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         try:
-            os.set_blocking(read_end, True)
-            with contextlib.suppress(PermissionError):  # a user's limit on all pipes
-                fcntl.fcntl(self._pipe, fcntl.F_SETPIPE_SZ, PIPE)
-            begin, self._begin = "begin" * self._begin, False
-            process = await asyncio.create_subprocess_exec(
-                *userland_argv(["/bin/sh", "-c", WRITER, "sh", str(LIMIT), begin]),
-                stdin=read_end, stdout=asyncio.subprocess.DEVNULL,
-                stderr=asyncio.subprocess.DEVNULL, start_new_session=True,
-            )  # fmt: skip
-            os.close(read_end)
-            read_end = -1
+            with closing_fd(read_end):
+                os.set_blocking(read_end, True)
+                with contextlib.suppress(PermissionError):  # a user's limit on all pipes
+                    fcntl.fcntl(self._pipe, fcntl.F_SETPIPE_SZ, PIPE)
+                begin, self._begin = "begin" * self._begin, False
+                process = await asyncio.create_subprocess_exec(
+                    *userland_argv(["/bin/sh", "-c", WRITER, "sh", str(LIMIT), begin]),
+                    stdin=read_end, stdout=asyncio.subprocess.DEVNULL,
+                    stderr=asyncio.subprocess.DEVNULL, start_new_session=True,
+                )  # fmt: skip
             self._write()
             await process.wait()
         finally:
             asyncio.get_running_loop().remove_writer(self._pipe)
-            for fd in (read_end, self._pipe):
-                if fd >= 0:
-                    os.close(fd)
+            os.close(self._pipe)
             self._pipe = -1
             if process is not None and process.returncode is None:
                 process.kill()
