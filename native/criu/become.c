@@ -13,6 +13,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "client.h"
 #include "traced.h"
 
 #define GHOST_PROGRAM "/usr/bin/onnode"
@@ -36,14 +37,14 @@ static uint64_t put(struct become *be, const void *data, size_t size)
 	return place;
 }
 
-static long exec_ghost(struct become *be, const struct ghost *ghost)
+static long exec_ghost(struct become *be, char *const *words, const char *variable)
 {
 	const uint64_t path = put(be, GHOST_PROGRAM, sizeof(GHOST_PROGRAM));
-	uint64_t variables[2] = { put(be, ghost->variable, strlen(ghost->variable) + 1) };
+	uint64_t variables[2] = { put(be, variable, strlen(variable) + 1) };
 	uint64_t arguments[GHOST_ARGS] = { 0 }, list, environment;
 
-	for (size_t i = 0; ghost->words[i]; i++)
-		if (!(arguments[i] = put(be, ghost->words[i], strlen(ghost->words[i]) + 1)))
+	for (size_t i = 0; words[i]; i++)
+		if (!(arguments[i] = put(be, words[i], strlen(words[i]) + 1)))
 			return -E2BIG;
 	list = put(be, arguments, sizeof(arguments));
 	environment = put(be, variables, sizeof(variables));
@@ -53,7 +54,7 @@ static long exec_ghost(struct become *be, const struct ghost *ghost)
 }
 
 /* Returns 0, or a negative errno; after an error the process is as before. */
-static long make_ghost(struct become *be, const struct ghost *ghost)
+static long make_ghost(struct become *be, char *const *words, const char *variable)
 {
 	long result = call(&be->traced, SYS_mmap, 0, BECOME_ROOM, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS,
 			   UINT64_MAX);
@@ -62,7 +63,7 @@ static long make_ghost(struct become *be, const struct ghost *ghost)
 		return result;
 	be->room = be->next = (uint64_t)result;
 	/* The kept descriptors must stay open across the exec. */
-	for (const char *next = strchr(ghost->variable, '='); next && next[1] && next[1] != ';';) {
+	for (const char *next = strchr(variable, '='); next && next[1] && next[1] != ';';) {
 		char *end;
 		const unsigned long fd = strtoul(next + 1, &end, 10);
 
@@ -71,21 +72,20 @@ static long make_ghost(struct become *be, const struct ghost *ghost)
 			return result;
 		next = *end == ',' ? end : NULL;
 	}
-	return exec_ghost(be, ghost);
+	return exec_ghost(be, words, variable);
 }
 
-int become(pid_t pid, const struct ghost *ghost)
+int become(pid_t pid, char *const *words, const char *variable)
 {
-	struct become be = { .memory = -1 };
+	struct become be = { .memory = open_proc(pid, "mem", O_RDWR) };
 	long result;
 
-	be.memory = open_proc(pid, "mem", O_RDWR);
 	if (be.memory < 0)
 		return -errno;
 	/* Signals from now on are for the ghost, and the exec resets their handlers. */
 	result = begin_calls(&be.traced, pid, PTRACE_O_TRACEEXEC);
 	if (!result)
-		result = make_ghost(&be, ghost);
+		result = make_ghost(&be, words, variable);
 	if (result)
 		end_calls(&be.traced);
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, 0);

@@ -8,16 +8,10 @@
 
 #include <sys/types.h>
 
-#include "client.h"
-
-struct ghost {
-	char *words[GHOST_ARGS]; /* the ghost's arguments, up to a NULL */
-	char *variable;		 /* the only environment variable: SSI_KEPT=FD,...;SIGNAL,... */
-};
-
 #pragma GCC visibility push(hidden)
-/* Returns 0, or a negative errno. */
-int become(pid_t pid, const struct ghost *ghost);
+/* `words` are the ghost's arguments, up to a NULL. `variable` is the only environment variable:
+ * SSI_KEPT=FD,...;SIGNAL,... Returns 0, or a negative errno. */
+int become(pid_t pid, char *const *words, const char *variable);
 #pragma GCC visibility pop
 
 #endif

@@ -50,22 +50,23 @@ static pid_t held;
 
 /* -- the daemon ------------------------------------------------------------------------------- */
 
-/* Asks until a daemon has answered. */
-static void ask(uint32_t question, int number, struct answer *answer)
+/* The answer to the last question. */
+static struct answer answer;
+
+/* Asks until a daemon has answered; returns the verdict. */
+static uint32_t ask(uint32_t question, int number)
 {
-	while (!ask_once(getenv(MOVE_VARIABLE), question, number, answer))
+	while (!ask_once(getenv(MOVE_VARIABLE), question, number, &answer))
 		(void)poll(NULL, 0, AGAIN_MS);
+	return answer.packet.head.verdict;
 }
 
 /* -- leaving ---------------------------------------------------------------------------------- */
 
 static int on_process(int pid)
 {
-	static struct answer answer;
-
 	held = pid;
-	ask(MOVE_FROZEN, pid, &answer);
-	return answer.packet.head.verdict == MOVE_CONTINUE ? 0 : -1;
+	return ask(MOVE_FROZEN, pid) == MOVE_CONTINUE ? 0 : -1;
 }
 
 static int dump_file(int fd, int id)
@@ -110,15 +111,15 @@ static void kill_held(void)
 	while (pid >= 0 && (pid != held || WIFSTOPPED(status)));
 }
 
-/* Takes the words apart that a ghost is made of; false if they are not whole. */
-static bool read_ghost(struct answer *answer, struct ghost *ghost)
+/* Turns the held process into the ghost that the answer describes. Returns 0, or a negative errno. */
+static int become_ghost(void)
 {
-	char **variables = unpack_argv(answer, ghost->words, GHOST_ARGS);
+	char *words[GHOST_ARGS];
+	char **variables = unpack_argv(&answer, words, GHOST_ARGS);
 
-	if (!variables || !ghost->words[0] || answer->packet.head.variables != 1)
-		return false;
-	ghost->variable = variables[0];
-	return true;
+	if (!variables || !words[0] || answer.packet.head.variables != 1)
+		return -EPROTO;
+	return become(held, words, variables[0]);
 }
 
 /* Returns the PID of the memory keeper, 0 if all memory has been sent, or a negative errno. */
@@ -143,29 +144,28 @@ static int keep(void)
 
 static void leave(int stage, int result)
 {
-	static struct answer answer, done;
 	static struct looses threads;
-	struct ghost ghost;
+	uint32_t verdict;
 	int kept, failure = 0;
 
 	if (stage != STAGE_DUMP || result || !held || !getenv(MOVE_VARIABLE))
 		return;
 	kept = keep();
-	ask(MOVE_DUMPED, kept, &answer);
+	verdict = ask(MOVE_DUMPED, kept);
 	/* From here on the process ends, and the keeper's memory must stay unchanged. */
-	if (kept > 0 && answer.packet.head.verdict != MOVE_CONTINUE)
+	if (kept > 0 && verdict != MOVE_CONTINUE)
 		failure = loosen(held, &threads);
-	if (answer.packet.head.verdict == MOVE_HOLD && !failure) {
+	if (verdict == MOVE_HOLD && !failure) {
 		(void)ptrace(PTRACE_SETOPTIONS, held, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
-		ask(MOVE_HELD, held, &answer);
+		verdict = ask(MOVE_HELD, held);
 	}
-	switch (answer.packet.head.verdict) {
+	switch (verdict) {
 	case MOVE_KILL:
 		kill_held();
 		break;
 	case MOVE_GHOST:
 		if (!failure)
-			failure = read_ghost(&answer, &ghost) ? become(held, &ghost) : -EPROTO;
+			failure = become_ghost();
 		if (failure)
 			tie(&threads);
 		break;
@@ -173,27 +173,21 @@ static void leave(int stage, int result)
 		tie(&threads);
 		return;
 	}
-	ask(MOVE_DONE, failure, &done);
+	(void)ask(MOVE_DONE, failure);
 }
 
 /* -- arriving --------------------------------------------------------------------------------- */
 
 static int restore_file(int id)
 {
-	static struct answer answer;
-
-	ask(MOVE_FILE, id, &answer);
-	return answer.packet.head.verdict == MOVE_CONTINUE ? answer.fd : -1;
+	return ask(MOVE_FILE, id) == MOVE_CONTINUE ? answer.fd : -1;
 }
 
 static int arrive(int pid)
 {
-	static struct answer answer;
-
 	/* If CRIU dies, the process must not run: ssid has given no verdict. */
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | PTRACE_O_EXITKILL);
-	ask(MOVE_READY, pid, &answer);
-	if (answer.packet.head.verdict != MOVE_CONTINUE)
+	if (ask(MOVE_READY, pid) != MOVE_CONTINUE)
 		(void)syscall(SYS_kill, pid, SIGKILL); /* preload.c's kill() would wait for a
 						        * ghost */
 	return 0;
@@ -201,13 +195,11 @@ static int arrive(int pid)
 
 static int begin(int stage)
 {
-	static struct answer answer;
 	const char *line = getenv(MOVE_LINE);
 
 	if (stage != STAGE_DUMP || !line)
 		return 0;
-	ask(MOVE_BEGIN, 0, &answer);
-	if (answer.packet.head.verdict != MOVE_CONTINUE || dup2(answer.fd, (int)strtol(line, NULL, 10)) < 0)
+	if (ask(MOVE_BEGIN, 0) != MOVE_CONTINUE || dup2(answer.fd, (int)strtol(line, NULL, 10)) < 0)
 		return -1;
 	close(answer.fd);
 	return 0;
