@@ -15,11 +15,6 @@
 /* From linux/futex.h. */
 enum { ROBUST_SIZE = 24 };
 
-/* Older headers lack this constant. */
-#ifndef PR_GET_TID_ADDRESS
-#define PR_GET_TID_ADDRESS 40
-#endif
-
 /* Finds the address of the word that the kernel clears. The kernel writes the answer only to the
  * thread's memory: to a place below the stack, which is restored afterwards. Returns 0, or a
  * negative errno. */

@@ -14,9 +14,6 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Older headers lack these constants. */
-enum { TRACED_GETSIGMASK = 0x420a, TRACED_SETSIGMASK = 0x420b };
-
 /* More than a red zone. */
 enum { TRACED_BELOW = 1024 };
 
@@ -56,13 +53,12 @@ uint64_t find_instruction(pid_t pid)
 
 long set_mask(pid_t pid, uint64_t mask)
 {
-	return ptrace((enum __ptrace_request)TRACED_SETSIGMASK, pid, sizeof(mask), &mask);
+	return ptrace(PTRACE_SETSIGMASK, pid, sizeof(mask), &mask);
 }
 
 bool block_signals(pid_t pid, uint64_t *mask)
 {
-	return !ptrace((enum __ptrace_request)TRACED_GETSIGMASK, pid, sizeof(*mask), mask) &&
-	       !set_mask(pid, ~(uint64_t)0);
+	return !ptrace(PTRACE_GETSIGMASK, pid, sizeof(*mask), mask) && !set_mask(pid, ~(uint64_t)0);
 }
 
 int begin_calls(struct traced *traced, pid_t pid, long options)

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/sendfile.h>
@@ -23,7 +24,6 @@ enum {
 	ROOT_KIND = 0x01161970, /* GFS2, to statfs() */
 	UNLINKED = 12,		/* a handle's type: image/kernel/patches/gfs2-open-unlinked.patch */
 	MOST_HANDLE = 64,
-	HEXADECIMAL = 16,
 	TRIES = 1000,
 	AGAIN_US = 10000,
 };
@@ -33,30 +33,21 @@ bool is_by_handle(const char *path)
 	return !strncmp(path, BY_HANDLE, sizeof(BY_HANDLE) - 1);
 }
 
-static int digit_of(char digit)
-{
-	static const char digits[] = "0123456789abcdef";
-	const char *found = digit ? strchr(digits, digit) : NULL;
-
-	return found ? (int)(found - digits) : -1;
-}
-
 int open_by_handle(const char *path, int flags)
 {
 	union {
 		struct file_handle head;
 		unsigned char room[sizeof(struct file_handle) + MOST_HANDLE];
 	} handle = { .head.handle_type = UNLINKED };
+	const char *digits = path + sizeof(BY_HANDLE) - 1;
+	const size_t length = strspn(digits, "0123456789abcdef");
 	int mount, opened, failure;
 
 	errno = EINVAL;
-	for (const char *digits = path + sizeof(BY_HANDLE) - 1; digits[0]; digits += 2) {
-		const int high = digit_of(digits[0]), low = digit_of(digits[1]);
-
-		if (high < 0 || low < 0 || handle.head.handle_bytes >= MOST_HANDLE)
-			return -1;
-		handle.head.f_handle[handle.head.handle_bytes++] = (unsigned char)(high * HEXADECIMAL + low);
-	}
+	if (digits[length] || length % 2 || length / 2 > MOST_HANDLE)
+		return -1;
+	for (; *digits; digits += 2)
+		(void)sscanf(digits, "%2hhx", &handle.head.f_handle[handle.head.handle_bytes++]);
 	mount = open("/", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	if (mount < 0)
 		return -1;
