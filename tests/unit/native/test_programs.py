@@ -40,12 +40,23 @@ async def tell(request: Request, output: Output) -> int:
 
 async def onall(request: Request, output: Output) -> int:
     """Echo the input; say which signal came."""
-    while given := await request.receive():
-        if isinstance(given, Signal):
-            await output.error(f"signal {given.number}\n")
-            return 128 + given.number
-        await output.write(given)
-    return 5
+
+    async def echo() -> int:
+        while given := await request.inbox.receive_input():
+            await output.write(given)
+        return 5
+
+    async def report() -> int:
+        given = await request.inbox.receive_signal()
+        await output.error(f"signal {given.number}\n")
+        return 128 + given.number
+
+    tasks = [asyncio.create_task(work) for work in (echo(), report())]
+    try:
+        return await next(asyncio.as_completed(tasks))
+    finally:
+        for task in tasks:
+            task.cancel()
 
 
 async def checkpoint(request: Request, output: Output) -> int:
@@ -207,7 +218,7 @@ def test_a_signal_is_relayed_while_nobody_reads_the_output(
                 await output.write(b"x" * 10_000)
 
         pouring = asyncio.create_task(write())
-        given = await request.receive()
+        given = await request.inbox.receive_signal()
         pouring.cancel()
         ended.set()
         return 0 if given == Signal(signal.SIGINT) else 1

@@ -98,12 +98,6 @@ class Inbox:
         if Signal(number) not in self._signals:
             self._signals.append(Signal(number))
 
-    async def receive(self) -> bytes | Signal:
-        """Return the next signal, or else the next bytes; empty bytes are the end of input."""
-        # Ctrl-C must not wait behind unread input.
-        await self._changes.wait_for(lambda: bool(self._signals or self._input))
-        return self._signals.popleft() if self._signals else self._take_input()
-
     async def receive_signal(self) -> Signal:
         """Return the next signal, regardless of pending input."""
         await self._changes.wait_for(lambda: bool(self._signals))
@@ -145,13 +139,6 @@ class Request:
     def name(self) -> str:
         """The applet's name."""
         return posixpath.basename(self.argv[0])
-
-    async def receive(self) -> bytes | Signal:
-        """Return the next signal, or bytes of standard input, none at its end.
-
-        Only some programs send both (`onall`); other programs leave their standard input unread.
-        """
-        return await self.inbox.receive()
 
 
 class _Caller(Lines):

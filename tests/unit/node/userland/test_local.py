@@ -34,10 +34,8 @@ async def tell(request: Request, output: Output) -> int:
 
 
 async def echo(request: Request, output: Output) -> int:
-    """Echo the input, until its end or a signal."""
-    while given := await request.receive():
-        if isinstance(given, Signal):
-            return 128 + given.number
+    """Echo the input, until its end."""
+    while given := await request.inbox.receive_input():
         await output.write(given)
     return 0
 
@@ -114,8 +112,12 @@ def test_input_goes_through_as_credit_allows(running: Serving) -> None:
 
 
 def test_a_signal_arrives(running: Serving) -> None:
+    async def pause(request: Request, _output: Output) -> int:
+        return 128 + (await request.inbox.receive_signal()).number
+
+    running.server.serve("pause", pause)
     with running.connect() as line:
-        line.sendall(frames.encode_call(["echo"]) + frames.encode_number(Given.SIGNAL, 2))
+        line.sendall(frames.encode_call(["pause"]) + frames.encode_number(Given.SIGNAL, 2))
         assert read_answer(line)[0] == 130
 
 
@@ -127,7 +129,9 @@ def test_a_signal_overtakes_input_and_is_pending_once() -> None:
     inbox.put(Given.END_OF_STDIN, b"")
 
     async def receive() -> list[bytes | Signal]:
-        return [await inbox.receive() for _ in range(3)]
+        first = await inbox.receive_signal()
+        assert not inbox._signals
+        return [first, await inbox.receive_input(), await inbox.receive_input()]
 
     assert asyncio.run(receive()) == [Signal(15), b"data", b""]
 
