@@ -21,7 +21,7 @@ enum { FILTER_NO_SIGNAL = 0 };
 
 /*
  * Bits of an identifier that say of which node, in which life, an IPC object is (kernel.ipc_range,
- * src/ssi/node/state/ipc.py).
+ * src/ssi/node/objects/ipc/homes.py).
  */
 enum { IPC_RANGE_SHIFT = 14, IPC_RANGES = 0x3ff };
 

@@ -370,7 +370,7 @@ int clusternode_get_ip(clusternode_t node, struct sockaddr *address, int *length
 		errno = EADDRNOTAVAIL;
 		return -1;
 	}
-	if (!length || copy_out(address, *length, &found, sizeof(found)))
+	if (copy_out(address, length ? *length : 0, &found, sizeof(found)))
 		return -1;
 	*length = sizeof(found);
 	return 0;

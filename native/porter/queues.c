@@ -235,7 +235,7 @@ static void close_opened(struct call *call)
 
 static void unlink_queue(struct call *call)
 {
-	char name[NAME_MAX + 2];
+	char name[NAME_MAX + 2] = "";
 	const int64_t result = do_named(call, name);
 	struct queue *queue = queues;
 

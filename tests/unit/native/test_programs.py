@@ -444,6 +444,9 @@ def test_library_finds_an_address(library: ctypes.CDLL) -> None:
     found, length = SockAddr(), ctypes.c_int(ctypes.sizeof(SockAddr))
     assert library.clusternode_get_ip(7, ctypes.byref(found), ctypes.byref(length)) == 0
     assert (found.family, bytes(found.address), length.value) == (2, bytes([192, 168, 50, 7]), 16)
+    ctypes.set_errno(0)
+    assert library.clusternode_get_ip(7, ctypes.byref(found), None) == -1
+    assert ctypes.get_errno() == errno.EINVAL
 
 
 def test_library_changes_a_state(library: ctypes.CDLL, running: Serving) -> None:

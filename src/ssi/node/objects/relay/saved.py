@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The state that moves with a socket: its creator, its open halves, and the bytes in transit.
 
-native/porter/relays.c has the file's layout, and native/lib/messages.h how messages are among the
+native/porter/relays.c has the file's layout, and native/porter/messages.h how messages are in the
 bytes.
 """
 
