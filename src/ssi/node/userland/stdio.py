@@ -120,7 +120,9 @@ class Streams:
 
     def resize(self, rows: int, columns: int) -> None:
         """Resize the terminal, if there is a terminal; its foreground group gets SIGWINCH."""
-        with contextlib.suppress(OSError):  # the terminal has been hung up
+        if self.terminal < 0:
+            return
+        with contextlib.suppress(termios.error):  # the terminal has been hung up
             termios.tcsetwinsize(self.terminal, (rows, columns))
 
     def hang_up(self) -> None:
