@@ -121,8 +121,8 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
 
     def show(data: bytes) -> None:
         nonlocal behind
-        behind += len(data)
-        if behind <= BEHIND:
+        if behind + len(data) <= BEHIND:
+            behind += len(data)
             client.post(ConsoleOutput(data))
 
     async def listen() -> None:
