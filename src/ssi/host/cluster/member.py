@@ -61,7 +61,8 @@ class Member:
         if self.virtual.panic:
             return f"its kernel panicked: {explain_panic(self.virtual.panic)}"
         if status < 0:
-            name = signal.Signals(-status).name
+            names = {known.value: known.name for known in signal.Signals}
+            name = names.get(-status, f"signal {-status}")  # most real-time signals have no name
             memory = ", perhaps as the host had no memory left" if name == "SIGKILL" else ""
             return f"its kernel was ended by {name}{memory}"
         if status:
