@@ -35,9 +35,10 @@ def read_group(group: int) -> dict[int, list[str]]:
         if not entry.isdigit():
             continue
         try:
-            fields = Path(f"/proc/{entry}/stat").read_text().rpartition(")")[2].split()
+            stat = Path(f"/proc/{entry}/stat").read_text(errors="replace")
         except OSError:
             continue  # the process has just ended
+        fields = stat.rpartition(")")[2].split()
         state, group_of_it = fields[0], int(fields[2])
         if group_of_it == group and state not in "ZX":
             stats[int(entry)] = fields
