@@ -56,14 +56,13 @@ def execute(
 
 
 def _follow(line: socket.socket, written: dict[Kind, bytearray], until: float) -> wire.Message:
-    answers, used = Answers(), {kind: Used() for kind in written}
+    answers, used = Answers(), {kind: Used(kind, line.sendall) for kind in written}
     while (left_s := until - time.monotonic()) > 0:
         line.settimeout(left_s)
         for packet in answers.feed(line.recv(packets.CHUNK)):
             if packet.kind is Kind.ENDED:
-                return packets.parse_object(packet)
+                return wire.decode(packet.data)
             if packet.kind in written:
                 written[packet.kind] += packet.data
-                if count := used[packet.kind].add(len(packet.data)):
-                    line.sendall(packets.encode_credit(packet.kind, count))
+                used[packet.kind].add(len(packet.data))
     raise TimeoutError

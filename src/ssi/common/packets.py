@@ -13,11 +13,10 @@ import enum
 import json
 import os
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message, decode
 
 CHUNK = 64 * 1024
 """Bytes of a stream in one packet."""
@@ -31,8 +30,6 @@ MARK_BYTES = 32
 
 _HEAD = struct.Struct("<2sBxII")  # MAGIC, kind, the command's number, length of the data
 _MAGIC = b"\xa5S"
-_CREDIT = struct.Struct("<BI")
-_NUMBERS = struct.Struct("<HH")
 
 
 class Kind(enum.IntEnum):
@@ -55,6 +52,16 @@ class Kind(enum.IntEnum):
     """The last packet: how the command has ended, as an object of JSON."""
     NOTICE = 10
     """A notice about the cluster, as a JSON object with a text; sent only to clients."""
+
+
+_KINDS = frozenset(Kind)
+
+_PAIRS = {
+    Kind.CREDIT: struct.Struct("<BI"),
+    Kind.SIGNAL: struct.Struct("<HH"),
+    Kind.SIZE: struct.Struct("<HH"),
+}
+"""The packets that consist of two numbers."""
 
 
 class Packet(NamedTuple):
@@ -112,9 +119,6 @@ class Parser:
         return packets
 
 
-_KINDS = frozenset(Kind)
-
-
 class Used:
     """How many bytes of a stream the receiver has used and not given credit for yet.
 
@@ -122,16 +126,18 @@ class Used:
     costs as much as copying a hundred KB.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, stream: Kind, send: Callable[[bytes], None], number: int = 0) -> None:
+        self._stream = stream
+        self._send = send
+        self._number = number
         self._count = 0
 
-    def add(self, count: int) -> int:
-        """Count `count` bytes as used; return the credit to give now, usually 0."""
+    def add(self, count: int) -> None:
+        """Count `count` bytes as used, and send credit if that is due."""
         self._count += count
-        if self._count < WINDOW // 4:
-            return 0
-        given, self._count = self._count, 0
-        return given
+        if self._count >= WINDOW // 4:
+            self._send(encode_numbers(Kind.CREDIT, self._stream, self._count, number=self._number))
+            self._count = 0
 
 
 def encode_run(argv: Sequence[str], how: Mapping[str, object]) -> bytes:
@@ -155,32 +161,14 @@ def encode_object(kind: Kind, fields: Mapping[str, object], number: int = 0) -> 
     return Packet(kind, number, json.dumps(fields).encode()[:MAX_DATA]).encode()
 
 
-def parse_object(packet: Packet) -> Message:
-    """Return the object in a packet, or raise ProtocolError."""
-    return decode(packet.data)
-
-
-def encode_credit(stream: Kind, count: int, number: int = 0) -> bytes:
-    """Return the packet that gives credit for `count` bytes of `stream`."""
-    return Packet(Kind.CREDIT, number, _CREDIT.pack(stream, count)).encode()
-
-
-def parse_credit(packet: Packet) -> tuple[int, int]:
-    """Return stream and number of bytes, or raise ProtocolError."""
-    if len(packet.data) != _CREDIT.size:
-        raise ProtocolError("credit without a number")
-    stream, count = _CREDIT.unpack(packet.data)
-    return int(stream), int(count)
-
-
 def encode_numbers(kind: Kind, first: int, second: int = 0, *, number: int = 0) -> bytes:
-    """Return a packet with a signal, or with rows and columns."""
-    return Packet(kind, number, _NUMBERS.pack(first, second)).encode()
+    """Return a packet with a stream and its credit, a signal, or rows and columns."""
+    return Packet(kind, number, _PAIRS[kind].pack(first, second)).encode()
 
 
 def parse_numbers(packet: Packet) -> tuple[int, int]:
     """Return the numbers in a packet, or raise ProtocolError."""
-    if len(packet.data) != _NUMBERS.size:
+    if len(packet.data) != _PAIRS[packet.kind].size:
         raise ProtocolError("a packet without its numbers")
-    first, second = _NUMBERS.unpack(packet.data)
+    first, second = _PAIRS[packet.kind].unpack(packet.data)
     return int(first), int(second)

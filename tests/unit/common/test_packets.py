@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssi.common import packets
+from ssi.common import packets, wire
 from ssi.common.errors import ProtocolError
-from ssi.common.packets import MARK_BYTES, MAX_DATA, Kind, Packet, Parser
+from ssi.common.packets import MARK_BYTES, MAX_DATA, Kind, Packet, Parser, Used
 
 ANY = st.builds(
     Packet, st.sampled_from(list(Kind)), st.integers(0, 2**32 - 1), st.binary(max_size=300)
@@ -53,8 +53,18 @@ def test_argv_may_be_as_long_as_linux_allows() -> None:
     *words, run = Parser().feed(packets.encode_run(argv, {"ramdisk": False}))
     assert packets.parse_argv(b"".join(packet.data for packet in words)) == argv
     assert run.kind is Kind.RUN
-    assert packets.parse_object(run) == {"ramdisk": False}
+    assert wire.decode(run.data) == {"ramdisk": False}
     with pytest.raises(ProtocolError):
         packets.parse_argv(b"no end")
     with pytest.raises(ProtocolError):
         packets.parse_argv(b"")
+
+
+def test_credit_is_given_for_a_quarter_of_the_window() -> None:
+    sent: list[bytes] = []
+    used = Used(Kind.STDERR, sent.append, 7)
+    for count in (packets.WINDOW // 4 - 1, 1, 1):
+        used.add(count)
+    (credit,) = Parser().feed(b"".join(sent))
+    assert credit == Packet(Kind.CREDIT, 7, b"\x05\0\0\x08\0")
+    assert packets.parse_numbers(credit) == (Kind.STDERR, packets.WINDOW // 4)

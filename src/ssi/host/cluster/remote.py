@@ -66,7 +66,7 @@ def make_request(node: int) -> Message:
 
 def show_notice(packet: Packet, end: str = "\n") -> None:
     """Write a notice of the supervisor to standard error."""
-    sys.stderr.write(f"ssi: {wire.get_text(packets.parse_object(packet), 'text')}{end}")
+    sys.stderr.write(f"ssi: {wire.get_text(wire.decode(packet.data), 'text')}{end}")
 
 
 class Answers:
@@ -158,7 +158,7 @@ class _Session:
         self._manner = manner
         self._answers = Answers()
         self._input = _Input(manner.streams[0], open_=manner.input)
-        self._used = {kind: Used() for kind in _OUTPUTS}
+        self._used = {kind: Used(kind, self._send) for kind in _OUTPUTS}
         self._outbox: deque[bytes] = deque()
         self._sending = False
         self._typed = LEAVE[:1]
@@ -245,14 +245,13 @@ class _Session:
             # The write blocks while our output is not read: the command gets no credit, and waits.
             fd = self._manner.streams[1 if packet.kind is Kind.STDOUT else 2]
             _write_all(fd, packet.data)
-            if given := self._used[packet.kind].add(len(packet.data)):
-                self._send(packets.encode_credit(packet.kind, given))
+            self._used[packet.kind].add(len(packet.data))
         elif packet.kind is Kind.NOTICE:
             show_notice(packet, "\r\n" if self._manner.terminal else "\n")
         elif packet.kind is Kind.CREDIT:
-            self._input.add(packets.parse_credit(packet)[1])
+            self._input.add(packets.parse_numbers(packet)[1])
         elif packet.kind is Kind.ENDED:
-            self.ended = packets.parse_object(packet)
+            self.ended = wire.decode(packet.data)
             wire.raise_error(self.ended)
 
 

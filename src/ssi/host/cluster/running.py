@@ -45,7 +45,7 @@ class Running:
     async def read(self) -> AsyncIterator[bytes]:
         """Yield the standard output. Raises SsiError if the command fails or the node dies."""
         answers, errors = Answers(), b""
-        used = {Kind.STDOUT: Used(), Kind.STDERR: Used()}
+        used = {kind: Used(kind, self._line.write) for kind in (Kind.STDOUT, Kind.STDERR)}
         while True:
             for packet in answers.feed(await self._line.read()):
                 match packet.kind:
@@ -54,14 +54,14 @@ class Running:
                     case Kind.STDERR:
                         errors = (errors + packet.data)[-MAX_ERRORS:]
                     case Kind.CREDIT:
-                        self._credit.add(packets.parse_credit(packet)[1])
+                        self._credit.add(packets.parse_numbers(packet)[1])
                     case Kind.NOTICE if self._notice:
                         self._notice(packet)
                     case Kind.ENDED:
-                        self._check(packets.parse_object(packet), errors)
+                        self._check(wire.decode(packet.data), errors)
                         return
-                if packet.kind in used and (given := used[packet.kind].add(len(packet.data))):
-                    self._line.write(packets.encode_credit(packet.kind, given))
+                if packet.kind in used:
+                    used[packet.kind].add(len(packet.data))
 
     def _check(self, ended: Message, errors: bytes) -> None:
         wire.raise_error(ended)

@@ -11,7 +11,7 @@ from ssi.common import packets
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.packets import Kind, Packet, Used
 from ssi.common.streams import Credit
-from ssi.common.wire import Message, get_flag, get_int, get_object, get_text
+from ssi.common.wire import Message, decode, get_flag, get_int, get_object, get_text
 from ssi.node.userland.command import Command, Start, start_in_ramdisk, start_in_userland
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
 from ssi.node.userland.root import USERLAND, is_mounted
@@ -47,7 +47,7 @@ class _Running:
         self.command = Command(self._send, self._give_credit)
         self.streams: Streams | None = None
         self.task: asyncio.Task[None] | None = None
-        self._used = Used()
+        self._used = Used(Kind.STDIN, line.post, number)
         self._line = line
 
     def on_packet(self, packet: Packet) -> None:
@@ -56,7 +56,7 @@ class _Running:
             case Kind.STDIN:
                 self.command.feed(packet.data)
             case Kind.CREDIT:
-                stream, count = packets.parse_credit(packet)
+                stream, count = packets.parse_numbers(packet)
                 if stream in self.credits:
                     self.credits[Kind(stream)].add(count)
             case Kind.SIGNAL:
@@ -74,8 +74,7 @@ class _Running:
         await self._line.send(Packet(kind, self.number, data).encode())
 
     async def _give_credit(self, count: int) -> None:
-        if given := self._used.add(count):
-            self._line.post(packets.encode_credit(Kind.STDIN, given, self.number))
+        self._used.add(count)
 
 
 class Commands:
@@ -116,7 +115,7 @@ class Commands:
         # None: the command ended while this packet was under way.
         elif running := self._running.get(packet.number):
             if packet.kind is Kind.RUN:
-                self._start(running, packets.parse_object(packet))
+                self._start(running, decode(packet.data))
             else:
                 running.on_packet(packet)
 
