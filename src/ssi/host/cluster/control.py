@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from ssi.common import wire
-from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message
@@ -34,7 +34,8 @@ from ssi.host.cluster.requests import (
     Status,
     Stop,
 )
-from ssi.host.cluster.sessions import Commands, run_console, send_packet_notice
+from ssi.host.cluster.sessions import run_console
+from ssi.host.cluster.streamline import send_loss, send_packet_notice
 from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import Published
@@ -65,7 +66,6 @@ class Control:
         self._started = time.time()
         # `ssi start` may have died before sending its request.
         self._deadline = asyncio.get_running_loop().call_later(BEGIN_S, supervisor.finished.set)
-        self._commands = Commands(supervisor)
         self._clients: dict[Line, _Client] = {}
         """The clients that receive notices about the cluster."""
         self._unreported: dict[int, Loss] = {}
@@ -77,7 +77,7 @@ class Control:
         self._requests.on(Remove, self._rm)
         self._requests.on(Stop, self._stop)
         self._requests.on(Status, self._status)
-        self._requests.on(Exec, self._commands.run)
+        self._requests.on(Exec, self._exec)
         self._requests.on(Attach, self._console)
         self._requests.on(Net, self._net)
         self._requests.on(Publish, self._publish)
@@ -229,6 +229,15 @@ class Control:
             "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
             "faults": [] if faults == Faults() else render_faults(faults),
         }
+
+    async def _exec(self, request: Exec, line: Line) -> None:
+        """Run a command. Behind the request both sides send packets."""
+        try:
+            member = self._supervisor.find(request.node)
+        except NodeLost as error:
+            send_loss(line, error)
+        else:
+            await member.streams.run(line)
 
     async def _console(self, request: Attach, line: Line) -> Answer:
         answer = await run_console(self._supervisor, request, line)

@@ -11,6 +11,7 @@ from typing import Any
 
 from ssi.common.hostmessages import Membership, PhaseName
 from ssi.host.cluster.health import Health
+from ssi.host.cluster.streamline import StreamLine
 from ssi.host.uml.node import VirtualNode
 
 TAIL = 6
@@ -30,6 +31,7 @@ class Member:
     """A node's state."""
 
     virtual: VirtualNode
+    streams: StreamLine
     phase: PhaseName = "booting"
     boot: str = ""
     """The ID of this boot, as the node reports it."""

@@ -1,71 +1,119 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The host's end of the serial line that carries the streams of a node's commands."""
+"""The host's end of the serial line that carries the streams of a node's commands (`ssi exec`).
+
+The supervisor only forwards bytes. The node and the client do the flow control themselves
+(common.packets), so a client that does not read stops its own command and nothing else.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import os
-from collections.abc import Callable
+import signal
 
-from ssi.common.errors import ProtocolError
+from ssi.common import packets, wire
+from ssi.common.errors import NodeLost, ProtocolError
 from ssi.common.hostmessages import ResetStreams
-from ssi.common.packets import MARK_BYTES, Packet, Parser
-from ssi.host.cluster.member import Member
+from ssi.common.line import Line
+from ssi.common.packets import MARK_BYTES, Kind, Packet, Parser
+from ssi.host.uml.node import VirtualNode
 
 logger = logging.getLogger(__name__)
 
 
 class StreamLine:
-    """Sends packets to a node, and delivers the node's packets."""
+    """Forwards packets between the commands of one node and their clients."""
 
-    def __init__(
-        self,
-        member: Member,
-        on_packet: Callable[[Member, Packet], None],
-        lose: Callable[[int], None],
-    ) -> None:
-        """`lose` is called with the node's number after invalid data, and pauses the line."""
-        self.member = member
-        self._line = member.virtual.streams
-        self._on_packet = on_packet
-        self._lose = lose
+    def __init__(self, node: VirtualNode) -> None:
+        self._node = node
         self._parser = Parser()
         self._synchronized = False
         self._waiting: list[bytes] = []
         """Packets that are pending until the node listens."""
         self._listening: asyncio.Task[None] | None = None
+        self._numbers = itertools.count(1)
+        self._running: dict[int, tuple[Line, asyncio.Future[None]]] = {}
+        """The client and the end of each command, by its number."""
 
     def begin(self, mark: bytes) -> None:
         """Start the line: both ends parse the bytes after `mark`."""
         self._parser.skip_to(mark)
-        self._line.write(mark)
+        self._node.streams.write(mark)
         if self._listening is None:
             self._listening = asyncio.create_task(self._listen())
-        self._line.write(b"".join(self._waiting))
+        self._node.streams.write(b"".join(self._waiting))
         self._waiting.clear()
         self._synchronized = True
 
-    def send(self, data: bytes) -> None:
-        """Send whole packets."""
+    def lose(self) -> None:
+        """Give up all commands, and queue outgoing packets until the node sends a new mark."""
+        self._synchronized = False
+        self._parser.skip_to(os.urandom(MARK_BYTES))
+        error = NodeLost(f"node{self._node.number} was lost while the command ran")
+        for client, ended in self._running.values():
+            if not ended.done():
+                send_loss(client, error)
+                ended.set_result(None)
+
+    async def run(self, client: Line) -> None:
+        """Run a client's command to its end."""
+        number = next(self._numbers) % 2**32
+        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._running[number] = client, ended
+        forwarding = asyncio.create_task(self._pass_on(client, number))
+        try:
+            await asyncio.wait({ended, forwarding}, return_when=asyncio.FIRST_COMPLETED)
+            if not ended.done():
+                # The client is gone: the command gets SIGHUP, as after a terminal's hangup.
+                self._send(packets.encode_numbers(Kind.SIGNAL, signal.SIGHUP, number=number))
+                forwarding.result()
+        finally:
+            forwarding.cancel()
+            del self._running[number]
+
+    async def _pass_on(self, client: Line, number: int) -> None:
+        parser = Parser()
+        runs = False
+        while data := await client.read():
+            for packet in parser.feed(data):
+                self._send(packet._replace(number=number).encode())
+                runs |= packet.kind is Kind.RUN
+        if not runs:
+            raise ProtocolError("the request names no command")
+
+    def _send(self, data: bytes) -> None:
         if self._synchronized:
-            self._line.write(data)
+            self._node.streams.write(data)
         else:
             self._waiting.append(data)
 
     async def _listen(self) -> None:
-        while data := await self._line.read():
+        while data := await self._node.streams.read():
             try:
-                packets = self._parser.feed(data)
+                for packet in self._parser.feed(data):
+                    self._deliver(packet)
             except ProtocolError as error:
-                logger.warning("refused from node%d: %s", self.member.number, error)
-                self._lose(self.member.number)
-                self.member.virtual.line.post(ResetStreams())
-                continue
-            for packet in packets:
-                self._on_packet(self.member, packet)
+                logger.warning("refused from node%d: %s", self._node.number, error)
+                self.lose()
+                self._node.line.post(ResetStreams())
 
-    def pause(self) -> None:
-        """Queue outgoing packets until the node sends a new mark."""
-        self._synchronized = False
-        self._parser.skip_to(os.urandom(MARK_BYTES))
+    def _deliver(self, packet: Packet) -> None:
+        if packet.number not in self._running:
+            return  # the command's client has gone
+        client, ended = self._running[packet.number]
+        if not ended.done():
+            client.write(packet.encode())
+            if packet.kind is Kind.ENDED:
+                ended.set_result(None)
+
+
+def send_loss(client: Line, error: NodeLost) -> None:
+    """Send the client of a command the last packet, with an error."""
+    client.write(packets.encode_object(Kind.ENDED, wire.error_message(error)))
+
+
+def send_packet_notice(client: Line, text: str) -> None:
+    """Send a notice about the cluster to the client of a command."""
+    client.write(packets.encode_object(Kind.NOTICE, {"text": text}))

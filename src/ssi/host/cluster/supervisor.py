@@ -34,6 +34,7 @@ from ssi.common.hostmessages import (
     NeedJournal,
     PhaseReached,
     RingChanged,
+    StreamMark,
     Trouble,
 )
 from ssi.common.nodes import fold_nodes
@@ -48,6 +49,7 @@ from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.member import Member, explain_panic, read_tail
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.cluster.streamline import StreamLine
 from ssi.host.cluster.suspects import Suspects
 from ssi.host.disk import PRIVATE, make_blank
 from ssi.host.net.faults import Faults
@@ -89,8 +91,6 @@ class Supervisor:
         self.changes = Changes()
         self.dispatcher = Dispatcher[[Member], None]()
         """Handles the messages of the host lines."""
-        self.on_daemon_end: Callable[[int], None] = lambda _: None
-        """Called with a node whose ssid has ended, alone or with the node."""
         self.losses: dict[int, Loss] = {}
         """Nodes that were lost unasked, until they are added again or removed."""
         self.on_lost: Callable[[Loss], None] = lambda _: None
@@ -127,6 +127,7 @@ class Supervisor:
         self.dispatcher.on(Heartbeat, self._on_heartbeat)
         self.dispatcher.on(JournalsAdded, lambda *_: self._retry_mounts())
         self.dispatcher.on(Heard, self._detection.on_heard)
+        self.dispatcher.on(StreamMark, lambda at, member: member.streams.begin(at.mark.encode()))
 
     async def open_address(self) -> None:
         """Have the cluster's address reach the outside; raises PortTaken."""
@@ -316,7 +317,7 @@ class Supervisor:
             yield
 
     def _add(self, virtual: VirtualNode) -> Member:
-        member = Member(virtual)
+        member = Member(virtual, StreamLine(virtual))
         self.members[member.number] = member
         self.cpus.place(member.number, virtual.process.group)
         self.losses.pop(member.number, None)
@@ -342,7 +343,7 @@ class Supervisor:
         if member.boot:
             self._deaths[member.number] = Died(member.number, member.boot, member.phase == "left")
             self._send_all(self._deaths[member.number])
-        self.on_daemon_end(member.number)
+        member.streams.lose()
         self.changes.notify()
         if member.going == "reboot":
             self._rebooting.add(member.number)
@@ -441,7 +442,7 @@ class Supervisor:
         if hello.restarted:
             logger.warning("node%d: its daemon was restarted", member.number)
             member.health.note_restart(time.monotonic())
-            self.on_daemon_end(member.number)
+            member.streams.lose()
             for order in self._arbiter.standing_orders(member.number):
                 member.virtual.line.post(order.value)
             member.virtual.line.post(ExpectedVotes(self._arbiter.expected_votes))
