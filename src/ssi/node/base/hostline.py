@@ -30,11 +30,6 @@ def open_raw(path: str) -> int:
     return fd
 
 
-async def open_line(path: str) -> Line:
-    """Open the serial line at `path`."""
-    return await wrap_line(open_raw(path))
-
-
 async def wrap_line(fd: int) -> Line:
     """Return the line on an open terminal."""
     loop = asyncio.get_running_loop()

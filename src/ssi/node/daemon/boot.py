@@ -161,3 +161,11 @@ class Boot:
             await root.run("swapon", self._settings.swap)
         except SsiError as error:
             logger.warning("no swap: %s", error)
+
+    async def tidy(self) -> None:
+        """Tidy this node's own files on the root, once the node is up."""
+        state = await self._cluster.wait_known()
+        try:
+            await root.tidy(self._settings.node, state.view.life)
+        except SsiError as error:
+            logger.warning("/cluster/node%d: %s", self._settings.node, error)

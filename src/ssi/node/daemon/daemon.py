@@ -7,10 +7,10 @@ import asyncio
 import socket
 from functools import partial
 
-from ssi.common.hostmessages import Hello, Key
+from ssi.common.hostmessages import ConsoleSize, Hello, Key
 from ssi.node.base import features, health, heap, watchdog
 from ssi.node.base.health import auto_restart
-from ssi.node.base.hostline import HostLine, open_line
+from ssi.node.base.hostline import HostLine, open_raw, wrap_line
 from ssi.node.base.logs import NodeLog
 from ssi.node.base.power import give_up, power_off
 from ssi.node.base.settings import BOOT_ID, MIRROR, Settings
@@ -32,17 +32,16 @@ from ssi.node.services.init.shutdown import ShutdownDriver
 from ssi.node.services.leveller.service import Leveller
 from ssi.node.services.procfs.control import Control
 from ssi.node.services.procfs.service import Proc
-from ssi.node.userland import nodefiles
 from ssi.node.userland.command import forget_orphans
 from ssi.node.userland.commands import Commands
-from ssi.node.userland.console import Console
 from ssi.node.userland.launcher import Launcher
 from ssi.node.userland.local import LocalServer
 from ssi.node.userland.logs import daemonlogs, kernellog
 from ssi.node.userland.logs.hostlog import HostLog
 from ssi.node.userland.logs.rootlog import RootLog
 from ssi.node.userland.root import Disk
-from ssi.node.userland.runner import Runner
+from ssi.node.userland.runner import RunCommand, run_command
+from ssi.node.userland.stdio import resize_console
 from ssi.node.userland.streamline import StreamLine
 
 KNOWN_S = 10.0
@@ -62,7 +61,7 @@ async def run(  # noqa: PLR0915 - only wiring
     restarted: bool,
 ) -> None:  # fmt: skip
     """Run the node of `settings` until it is switched off."""
-    host = HostLine(await open_line(settings.line))
+    host = HostLine(await wrap_line(open_raw(settings.line)))
     boot_id = BOOT_ID.read_text().strip()
     host.send(Hello(settings.node, restarted, boot_id))
     rootlog = RootLog(begin=not restarted)
@@ -79,7 +78,7 @@ async def run(  # noqa: PLR0915 - only wiring
             Commands(StreamLine(settings.streams, host), launcher, group)
         else:
             group.create_task(asyncio.to_thread(features.log_missing))
-        Console(settings.console, host)
+        host.on(ConsoleSize, partial(resize_console, settings.console))
         ics = Ics(settings.node, settings.cluster, boot_id)
         host.on(Key, lambda message: ics.set_key(message.key))
         cluster.on_change.append(lambda _, now: ics.set_members(now.view))
@@ -90,7 +89,7 @@ async def run(  # noqa: PLR0915 - only wiring
         )
         lineages = Lineages(cluster, space.rpc, space.locator, ics)
         init = InitServices(cluster, launcher, settings.console, lineages)
-        Runner(launcher).register(ics)
+        ics.serve(RunCommand.answered_by(partial(run_command, launcher)))
         leveller = Leveller(cluster, ics, space)
         address = ClusterAddress(
             settings, cluster, ics, host, leveller.loads.list_all, space.connections
@@ -104,7 +103,7 @@ async def run(  # noqa: PLR0915 - only wiring
                 if await boot.run(lambda: space.open(services)):
                     for service in (
                         forget_orphans(launcher), auto_restart("the root's log", rootlog.run),
-                        auto_restart("tidying", partial(nodefiles.tidy, cluster)),
+                        auto_restart("tidying", boot.tidy),
                         proc.run(), shared.run(), auto_restart("the leveller", leveller.run),
                         auto_restart("the cluster address", address.run),
                     ):  # fmt: skip

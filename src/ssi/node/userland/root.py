@@ -38,6 +38,18 @@ MAY_WAIT = {"dirty_background_ratio": 40, "dirty_ratio": 60}
 (/dev/shm) counts too: above the default of 10 the kernel keeps writing that memory, and each page
 keeps faulting. The defaults are enough for a node with more memory."""
 
+# The script runs in the userland, for the root's group names. -x: the mounts in /dev (pts, shm) are
+# not device nodes. The copies only list the devices: /cluster is mounted nodev.
+TIDY = """\
+cd "/cluster/node$1" || exit
+chgrp utmp run/utmp && chmod 664 run/utmp
+rm -rf .old.* .new && mkdir .new && cp -ax /dev/. .new && rm -rf dev && mv .new dev
+# What processes of the cluster's former lives have shared.
+for old in /cluster/shm.* /cluster/sysv.* /cluster/lock.*; do
+    case $old in *".$2") ;; *) rm -rf "$old" ;; esac
+done
+"""
+
 
 def is_mounted(path: Path = SYSROOT) -> bool:
     """Return whether something is mounted on `path`."""
@@ -155,6 +167,14 @@ async def enter_userland(node: int, life: str) -> None:
 def userland_argv(argv: list[str]) -> list[str]:
     """Return the command that runs `argv` in the userland."""
     return ["nsenter", f"--mount={USERLAND}", "--", *argv]
+
+
+async def tidy(node: int, life: str) -> None:
+    """List this node's devices in /cluster/nodeN/dev, and remove the previous boot's /run.
+
+    /sbin/make-userland has made that directory; this work can wait until the node is up.
+    """
+    await run(*userland_argv(["/bin/sh", "-c", TIDY, "sh", str(node), life]))
 
 
 def _release_loops() -> None:

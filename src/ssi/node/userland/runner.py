@@ -11,7 +11,7 @@ from typing import Annotated
 from ssi.common import frames
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import CHUNK, Record
-from ssi.node.cluster.ics.ics import Call, Ics, Request
+from ssi.node.cluster.ics.ics import Call, Request
 from ssi.node.userland.command import Command, start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import USERLAND, is_mounted
@@ -71,43 +71,31 @@ async def receive_request(call: Call, request: bytes) -> frames.Call:
     return frames.parse_call(request[frames.LENGTH.size :])
 
 
-class Runner:
-    """Runs the commands."""
+async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
+    """Run one command to its end; answer its status. Cancellation hangs up on the command."""
+    if not is_mounted(USERLAND):
+        raise SsiError("the root is not mounted yet")
+    request = await receive_request(call, run.request)
+    program = Program(
+        request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
+        request.umask,
+    )  # fmt: skip
 
-    def __init__(self, launcher: Launcher) -> None:
-        self._launcher = launcher
+    async def send(name: str, data: bytes) -> None:
+        await call.send(FromCommand(stdout=data) if name == "stdout" else FromCommand(stderr=data))
 
-    def register(self, ics: Ics) -> None:
-        """Serve the run requests of other nodes."""
-        ics.serve(RunCommand.answered_by(self.run))
+    async def send_used(count: int) -> None:
+        await call.send(FromCommand(used=count))
 
-    async def run(self, run: RunCommand, call: Call) -> int:
-        """Run one command to its end; answer its status. Cancellation hangs up on the command."""
-        if not is_mounted(USERLAND):
-            raise SsiError("the root is not mounted yet")
-        request = await receive_request(call, run.request)
-        program = Program(
-            request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
-            request.umask,
-        )  # fmt: skip
-
-        async def send(name: str, data: bytes) -> None:
-            await call.send(
-                FromCommand(stdout=data) if name == "stdout" else FromCommand(stderr=data)
-            )
-
-        async def send_used(count: int) -> None:
-            await call.send(FromCommand(used=count))
-
-        command = Command(send, send_used)
-        relaying = asyncio.create_task(_relay_input(call, command))
-        try:
-            return await command.run(start_in_userland(self._launcher, program))
-        except OSError as error:
-            await send("stderr", f"{error.filename}: {error.strerror}\n".encode())
-            return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
-        finally:
-            relaying.cancel()
+    command = Command(send, send_used)
+    relaying = asyncio.create_task(_relay_input(call, command))
+    try:
+        return await command.run(start_in_userland(launcher, program))
+    except OSError as error:
+        await send("stderr", f"{error.filename}: {error.strerror}\n".encode())
+        return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
+    finally:
+        relaying.cancel()
 
 
 async def _relay_input(call: Call, command: Command) -> None:

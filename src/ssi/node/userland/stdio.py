@@ -12,6 +12,7 @@ import os
 import termios
 from collections.abc import Mapping, Sequence
 
+from ssi.common.hostmessages import ConsoleSize
 from ssi.common.wire import CHUNK
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_writable
@@ -166,3 +167,9 @@ def make_terminal(rows: int, columns: int, *, chunk: int = CHUNK) -> Streams:
     )
     streams.resize(rows, columns)
     return streams
+
+
+def resize_console(name: str, size: ConsoleSize) -> None:
+    """Give /dev/NAME the size of its window on the host; its foreground group gets SIGWINCH."""
+    with closing_fd(os.open(f"/dev/{name}", os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)) as fd:
+        termios.tcsetwinsize(fd, (size.rows, size.columns))
