@@ -62,7 +62,6 @@ def choose_logs(cluster: int | None) -> ClusterPlace:
 class _Log:
     """One log file and its last line, from which malformed lines take their time and source."""
 
-    node: int
     tail: Tail
     last: LogLine
 
@@ -71,7 +70,7 @@ class _Log:
         lines = []
         for text in self.tail.read_lines():
             parsed = parse_line(text)
-            if parsed is None or parsed.node != self.node:
+            if parsed is None or parsed.node != self.last.node:
                 parsed = dataclasses.replace(self.last, text=" ".join(split_text(text)))
             self.last = parsed
             lines.append(parsed)
@@ -96,7 +95,7 @@ class History:
             if path in self._logs or (self._nodes and node not in self._nodes):
                 continue
             source = "ssid" if node else "supervisor"
-            self._logs[path] = _Log(node, Tail(path), LogLine(0, node, 0, source, ""))
+            self._logs[path] = _Log(Tail(path), LogLine(0, node, 0, source, ""))
 
     def read(self) -> list[LogLine]:
         """Return the lines that are new, in order."""
@@ -113,7 +112,7 @@ class History:
         for path, log in self._logs.items():
             if older(path).exists():
                 former = Tail(older(path))
-                lines += _Log(log.node, former, log.last).read()
+                lines += _Log(former, log.last).read()
                 former.close()
         return sorted(lines + self.read(), key=lambda line: line.time_us)
 

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from ssi.common.logline import LineFormatter, LogLine
+from ssi.common.logline import LineFormatter, LogLine, split_text
 from ssi.common.rotating import append
 
 LOG = Path("/run/ssi/ssid.log")
@@ -48,9 +48,10 @@ class NodeLog(logging.Handler):
             self._hand_on(line)
 
     def add_line(self, time_us: int, source: str, text: str) -> None:
-        """Hand on a line of another program of this node."""
+        """Hand on a message of another program of this node."""
         own = self.format_line
-        self._hand_on(LogLine(time_us, own.node, own.view, source, text))
+        for part in split_text(text):
+            self._hand_on(LogLine(time_us, own.node, own.view, source, part))
 
     def _hand_on(self, line: LogLine) -> None:
         if self._loop is None:

@@ -9,7 +9,7 @@ import re
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from ssi.common.logline import EPOCH, now_us, split_text
+from ssi.common.logline import EPOCH, now_us
 from ssi.common.rotating import older
 from ssi.common.tail import Tail
 from ssi.common.watch import Watch
@@ -87,8 +87,7 @@ async def follow(log: NodeLog, *, at_end: bool) -> None:
             for source, tail in tails.items():
                 for line in tail.read_lines():
                     time_us, text = read_line(source, line, seen_us)
-                    for part in split_text(text):
-                        log.add_line(time_us, source, part)
+                    log.add_line(time_us, source, text)
                 limit_size(FILES[source], tail)
             await asyncio.sleep(PAUSE_S)
             await wait_readable(watch.fileno())

@@ -8,7 +8,7 @@ import os
 import re
 from pathlib import Path
 
-from ssi.common.logline import now_us, split_text
+from ssi.common.logline import now_us
 from ssi.node.base.logs import NodeLog
 
 MESSAGES = "/dev/kmsg"
@@ -51,8 +51,7 @@ async def follow(log: NodeLog, *, at_end: bool) -> None:
             return
         text = parse_record(record)
         if text is not None:
-            for part in split_text(text):
-                log.add_line(now_us(), "kernel", part)
+            log.add_line(now_us(), "kernel", text)
 
     loop = asyncio.get_running_loop()
     loop.add_reader(fd, read)
