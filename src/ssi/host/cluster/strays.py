@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import signal
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +12,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.host.cluster.spec import ClusterPlace, list_running
 from ssi.host.cluster.stopping import is_alive
-from ssi.host.uml.process import group_members
+from ssi.host.uml.process import group_members, send_kill
 
 ENDS_WITHIN_S = 10.0
 
@@ -79,8 +78,7 @@ def _is_ours(pid: int, session: int) -> bool:
 
 
 def _kill_group(group: int) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.killpg(group, signal.SIGKILL)
+    send_kill(group)
     deadline = time.monotonic() + ENDS_WITHIN_S
     while group_members(group):
         if time.monotonic() > deadline:

@@ -45,17 +45,10 @@ def read_group(group: int) -> dict[int, list[str]]:
     return stats
 
 
-async def kill_group(group: int) -> None:
-    """Kill process group `group`, and return when all its processes have ended.
-
-    UML runs a node's processes as host processes: killing the first alone leaves the others,
-    which may still have writes to the shared disk under way.
-    """
-    while group_members(group):
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(group, signal.SIGKILL)
-        await asyncio.sleep(0.005)  # the kernel does not report the end of a group
-    reap_group(group)
+def send_kill(group: int) -> None:
+    """Send SIGKILL to process group `group`, if it still exists."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(group, signal.SIGKILL)
 
 
 def reap_group(group: int) -> None:
@@ -91,11 +84,15 @@ class UmlProcess:
     async def wait(self) -> int:
         """Wait until the kernel and all its processes have ended; return its status."""
         status = await self._process.wait()
-        await kill_group(self.group)
+        # UML runs a node's processes as host processes: the end of the first leaves the others,
+        # which may still have writes to the shared disk under way.
+        while group_members(self.group):
+            send_kill(self.group)
+            await asyncio.sleep(0.005)  # the kernel does not report the end of a group
+        reap_group(self.group)
         return status
 
     async def kill(self) -> None:
         """Kill the kernel; return when all its processes have ended."""
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.group, signal.SIGKILL)
+        send_kill(self.group)
         await self.wait()
