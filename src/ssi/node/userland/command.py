@@ -13,9 +13,11 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+from ssi.common.errors import SsiError
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.userland.launcher import Launcher, Program
+from ssi.node.userland.root import USERLAND, is_mounted
 from ssi.node.userland.stdio import Input, Output, Streams, make_pipes
 
 HANG_UP_S = 5.0
@@ -62,7 +64,9 @@ _numbers = itertools.count(time.time_ns())
 
 
 def start_in_userland(launcher: Launcher, program: Program) -> Start:
-    """Return a function that starts a program through the launcher."""
+    """Return a function that starts a program through the launcher, or raise SsiError."""
+    if not is_mounted(USERLAND):
+        raise SsiError("the root is not mounted yet")
 
     async def start(fds: Sequence[int]) -> Child:
         key = f"{PREFIX}{next(_numbers)}"

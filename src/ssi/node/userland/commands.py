@@ -14,7 +14,6 @@ from ssi.common.streams import Credit
 from ssi.common.wire import Message, decode, get_flag, get_int, get_object, get_text
 from ssi.node.userland.command import Command, Start, start_in_ramdisk, start_in_userland
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
-from ssi.node.userland.root import USERLAND, is_mounted
 from ssi.node.userland.stdio import Streams, make_pipes, make_terminal
 from ssi.node.userland.streamline import StreamLine
 
@@ -151,8 +150,6 @@ class Commands:
             argv, session = ["setsid", "-c", "--", *argv], False
         if get_flag(options, "ramdisk"):
             return start_in_ramdisk(argv, environment, session=session)
-        if not is_mounted(USERLAND):
-            raise SsiError("the root is not mounted yet")
         program = Program(
             argv, environment, cwd=ENVIRONMENT["HOME"], session=session,
             group=LEADS if session else STAYS,

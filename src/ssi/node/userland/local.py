@@ -106,19 +106,16 @@ class Inbox:
     async def receive_input(self) -> bytes:
         """Return the next bytes, regardless of pending signals; empty at the end of input."""
         await self._changes.wait_for(lambda: bool(self._input))
-        return self._take_input()
-
-    async def receive_report(self) -> bytes:
-        """Return the next report of a ghost."""
-        await self._changes.wait_for(lambda: bool(self._reports))
-        return self._reports.popleft()
-
-    def _take_input(self) -> bytes:
         data = self._input.popleft()
         if data:
             self._free += len(data)
             self._give_credit(len(data))
         return data
+
+    async def receive_report(self) -> bytes:
+        """Return the next report of a ghost."""
+        await self._changes.wait_for(lambda: bool(self._reports))
+        return self._reports.popleft()
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

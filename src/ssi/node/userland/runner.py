@@ -9,12 +9,11 @@ from signal import NSIG
 from typing import Annotated
 
 from ssi.common import frames
-from ssi.common.errors import ProtocolError, SsiError
+from ssi.common.errors import ProtocolError
 from ssi.common.wire import CHUNK, Record
 from ssi.node.cluster.ics.ics import Call, Request
 from ssi.node.userland.command import Command, start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
-from ssi.node.userland.root import USERLAND, is_mounted
 
 NOT_EXECUTABLE, NOT_FOUND = 126, 127  # as a shell has it
 
@@ -73,13 +72,12 @@ async def receive_request(call: Call, request: bytes) -> frames.Call:
 
 async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     """Run one command to its end; answer its status. Cancellation hangs up on the command."""
-    if not is_mounted(USERLAND):
-        raise SsiError("the root is not mounted yet")
     request = await receive_request(call, run.request)
     program = Program(
         request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
         request.umask,
     )  # fmt: skip
+    start = start_in_userland(launcher, program)
 
     async def send(name: str, data: bytes) -> None:
         await call.send(FromCommand(stdout=data) if name == "stdout" else FromCommand(stderr=data))
@@ -90,7 +88,7 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     command = Command(send, send_used)
     relaying = asyncio.create_task(_relay_input(call, command))
     try:
-        return await command.run(start_in_userland(launcher, program))
+        return await command.run(start)
     except OSError as error:
         await send("stderr", f"{error.filename}: {error.strerror}\n".encode())
         return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
