@@ -28,8 +28,7 @@ class Line:
 
     def post(self, message: Mapping[str, object] | wire.Record) -> None:
         """Send `message` without waiting; for small, infrequent messages."""
-        if not self._writer.is_closing():
-            self._writer.write(wire.encode(message))
+        self.write(wire.encode(message))
 
     def waiting(self) -> int:
         """Return how many bytes wait to be sent."""

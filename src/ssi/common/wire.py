@@ -107,7 +107,7 @@ def decode(line: bytes) -> Message:
     return message
 
 
-def _field(message: Mapping[str, object], key: str, kind: type) -> Any:  # noqa: ANN401
+def _field(message: Mapping[str, object], key: str, kind: type[T]) -> T:
     value = message.get(key)
     # bool is an int to isinstance, and nothing here means a number by true.
     if not isinstance(value, kind) or (isinstance(value, bool) and kind is not bool):
@@ -117,8 +117,7 @@ def _field(message: Mapping[str, object], key: str, kind: type) -> Any:  # noqa:
 
 def get_text(message: Mapping[str, object], key: str) -> str:
     """Return the text in field `key`."""
-    value: str = _field(message, key, str)
-    return value
+    return _field(message, key, str)
 
 
 def get_word(message: Mapping[str, object], key: str, words: Collection[str]) -> str:
@@ -131,7 +130,7 @@ def get_word(message: Mapping[str, object], key: str, words: Collection[str]) ->
 
 def get_int(message: Mapping[str, object], key: str, low: int, high: int) -> int:
     """Return the whole number in field `key`, from `low` to `high`."""
-    value: int = _field(message, key, int)
+    value = _field(message, key, int)
     if not low <= value <= high:
         raise ProtocolError(f"field {key!r} is {value}, not from {low} to {high}")
     return value
@@ -147,20 +146,17 @@ def get_number(message: Mapping[str, object], key: str) -> float:
 
 def get_flag(message: Mapping[str, object], key: str) -> bool:
     """Return the truth value in field `key`."""
-    value: bool = _field(message, key, bool)
-    return value
+    return _field(message, key, bool)
 
 
 def get_object(message: Mapping[str, object], key: str) -> Message:
     """Return the object in field `key`."""
-    value: Message = _field(message, key, dict)
-    return value
+    return _field(message, key, dict)
 
 
 def get_objects(message: Mapping[str, object], key: str) -> list[Message]:
     """Return the list of objects in field `key`."""
-    values: list[object] = _field(message, key, list)
-    return [get_object({key: value}, key) for value in values]
+    return [get_object({key: value}, key) for value in _field(message, key, list)]
 
 
 Loader = Callable[[Mapping[str, object], str], Any]

@@ -13,11 +13,10 @@ import os
 import termios
 import threading
 import tty
-from collections.abc import Callable
 
 from ssi.common.errors import ProtocolError
 from ssi.common.line import Line
-from ssi.common.tagged import Dispatcher, M, Tagged
+from ssi.common.tagged import Dispatcher, Tagged
 from ssi.common.wire import MAX_LINE
 
 logger = logging.getLogger(__name__)
@@ -45,17 +44,13 @@ async def wrap_line(fd: int) -> Line:
     return Line(reader, writer)
 
 
-class HostLine:
-    """Hands each message of the host to the handler of its kind."""
+class HostLine(Dispatcher[[], None]):
+    """Hands each message of the host to the handler of its kind, which must not block."""
 
     def __init__(self, line: Line) -> None:
+        super().__init__()
         self._line = line
-        self._dispatcher = Dispatcher[[], None]()
         self._writing = threading.Lock()
-
-    def on(self, kind: type[M], handler: Callable[[M], None]) -> None:
-        """Call `handler` with each message of `kind`. `handler` must not block."""
-        self._dispatcher.on(kind, handler)
 
     def send(self, message: Tagged) -> None:
         """Send the host a small message."""
@@ -76,6 +71,6 @@ class HostLine:
         """Dispatch messages until cancelled. A bad message is refused and logged."""
         async for message in self._line.messages():
             try:
-                self._dispatcher.dispatch(message)
+                self.dispatch(message)
             except ProtocolError as error:
                 logger.warning("refused from the host: %s", error)
