@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ssi.common.logfile import Tail
 from ssi.common.logline import parse_line
-from ssi.common.tail import Tail
 
 BEGINS = "Traceback (most recent call last):"
 MOST = 60

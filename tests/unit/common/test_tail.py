@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ssi.common import rotating
-from ssi.common.rotating import older
-from ssi.common.tail import MAX_LINE, Tail
+from ssi.common import logfile
+from ssi.common.logfile import MAX_LINE, Tail, older
 from ssi.common.watch import Watch
 
 
@@ -78,12 +77,12 @@ def test_a_log_stays_small(path: Path) -> None:
     tail = Tail(path)
     read = []
     for number in range(50):
-        rotating.append(path, f"line {number:3}\n", 100)
+        logfile.append(path, f"line {number:3}\n", 100)
         read += tail.read_lines()
     assert read == [f"line {number:3}" for number in range(50)]
     assert path.stat().st_size <= 100
     assert 0 < older(path).stat().st_size <= 100
-    rotating.append(path, "x" * 200, 100)  # longer than it may ever be: kept, alone
+    logfile.append(path, "x" * 200, 100)  # longer than it may ever be: kept, alone
     assert path.stat().st_size == 200
     tail.close()
 

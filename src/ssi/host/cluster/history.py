@@ -12,9 +12,8 @@ from pathlib import Path
 
 from ssi.common.errors import ProtocolError, SsiError, UsageError
 from ssi.common.hostmessages import Log
+from ssi.common.logfile import Tail, append, older
 from ssi.common.logline import HOST, LogLine, now_us, parse_line, split_text
-from ssi.common.rotating import append, older
-from ssi.common.tail import Tail
 from ssi.common.watch import Watch
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
-from ssi.common.rotating import older
+from ssi.common.logfile import older
 from ssi.host.build.installer import Installation, install
 from ssi.host.cluster.client import OnEvent, ask
 from ssi.host.cluster.halves import merge_halves, split_root

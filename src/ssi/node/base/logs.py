@@ -10,8 +10,8 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
+from ssi.common.logfile import append
 from ssi.common.logline import LineFormatter, LogLine, split_text
-from ssi.common.rotating import append
 
 LOG = Path("/run/ssi/ssid.log")
 LIMIT = 1 << 20

@@ -9,9 +9,8 @@ import re
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from ssi.common.logfile import Tail, older
 from ssi.common.logline import EPOCH, now_us
-from ssi.common.rotating import older
-from ssi.common.tail import Tail
 from ssi.common.watch import Watch
 from ssi.node.base import processes
 from ssi.node.base.logs import NodeLog

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from ssi.common.hostmessages import Log
+from ssi.common.logfile import Tail
 from ssi.common.logline import LogLine, parse_line
-from ssi.common.tail import Tail
 from ssi.node.base.logs import EARLY, NodeLog, set_view
 from ssi.node.base.waiting import wait_until
 from ssi.node.userland.logs import daemonlogs, hostlog, kernellog, rootlog

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Reading the lines that other processes append to a file."""
+"""Log files of limited size: appending lines, and reading the lines that others append."""
 
 from __future__ import annotations
 
@@ -10,6 +10,21 @@ from pathlib import Path
 
 MAX_LINE = 64 * 1024
 """Bytes after which an unterminated line counts as complete."""
+
+
+def older(path: Path) -> Path:
+    """Return where a log's older part is."""
+    return path.with_name(f"{path.name}.1")
+
+
+def append(path: Path, text: str, limit: int) -> None:
+    """Append `text` to the log at `path`; rotate a full log first."""
+    data = text.encode(errors="backslashreplace")
+    with contextlib.suppress(FileNotFoundError):
+        if path.stat().st_size + len(data) > limit:
+            path.replace(older(path))
+    with path.open("ab", 0) as file:
+        file.write(data)
 
 
 class Tail:
