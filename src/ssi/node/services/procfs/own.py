@@ -118,19 +118,24 @@ class Own:
         await self.scan(request.missed)
         since = request.since
         whole = request.life != self._life or since < self._forgotten or since > self._number
+        # Before the first part: another node's request may scan while a part waits to be sent.
+        rows = [
+            watched.row
+            for pid, watched in self._watched.items()
+            if watched.row and (whole or self._changed[pid] > since)
+        ]
+        gone = [pid for pid, number in self._gone.items() if number > since and not whole]
+        number = self._number
         part: list[Row] = []
         size = 0
-        for pid, watched in list(self._watched.items()):
-            if watched.row and (whole or self._changed[pid] > since):
-                row = watched.row
-                part.append(row)
-                size += len(row.stat) + len(row.status)
-                size += 2 * (len(row.memory.cmdline) + len(row.memory.environ))
+        for row in rows:
+            part.append(row)
+            size += len(row.stat) + len(row.status)
+            size += 2 * (len(row.memory.cmdline) + len(row.memory.environ))
             if size > PART:
                 await call.send(Rows(part))
                 part, size = [], 0
-        gone = [pid for pid, number in self._gone.items() if number > since and not whole]
-        return Report(part, self._life, self._number, whole, gone, boot_time())
+        return Report(part, self._life, number, whole, gone, boot_time())
 
     def _rest(self) -> None:
         for watched in self._watched.values():

@@ -284,6 +284,29 @@ async def ask(asked: Own, life: str = "", since: int = 0) -> tuple[dict[int, Row
     return {row.pid: row for row in rows}, answer
 
 
+def test_a_scan_between_the_parts_hides_no_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(own, "RANGE", 2)
+    monkeypatch.setattr(own, "FRESH_S", 0.0)
+    monkeypatch.setattr(own, "PART", 0)
+
+    async def scan(child: subprocess.Popen[bytes]) -> None:
+        monkeypatch.setattr(own, "list_pids", lambda: [os.getpid(), child.pid])
+        asked = own_with(hidden=set(), terminals={})
+
+        async def send(_: Rows) -> None:
+            child.kill()
+            child.wait()
+            await asked.scan()
+
+        first = await asked.answer(ListRows("", 0), Mock(send=send))
+        _, second = await ask(asked, first.life, first.number)
+        assert child.pid in second.gone
+        asked._rest()
+
+    with running(["sleep", "100"]) as child:
+        asyncio.run(scan(child))
+
+
 def test_changes_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(own, "RANGE", 2)
     monkeypatch.setattr(own, "FRESH_S", 0.0)
