@@ -42,7 +42,7 @@ def check_path(path: str) -> str:
 
 def terminal_node(name: str) -> int:
     """Return a terminal's node, given its name in /dev/pts; 0 for any other name."""
-    return 1 + (int(name) >> TERMINAL_BITS) if name.isdigit() and len(name) < MAX_NUMBER else 0
+    return 1 + (int(name) >> TERMINAL_BITS) if name.isdecimal() and len(name) < MAX_NUMBER else 0
 
 
 def encode_device(number: int) -> int:

@@ -10,7 +10,7 @@ from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID
 from ssi.node.base.fuse import Attributes, Entry, Op, Request
 from ssi.node.objects.mount import PROC
-from ssi.node.services.procfs.inodes import LINK, local_node
+from ssi.node.services.procfs.inodes import LINK, is_number, local_node
 from ssi.node.services.procfs.tree import LONG_S, Tree
 
 _FIRST_PID = local_node("0")
@@ -47,7 +47,7 @@ class StockTree(Tree):
         return await super().answer(request)
 
     def _local(self, name: str, name_s: float) -> Entry:
-        if not name.isdigit():
+        if not is_number(name):
             os.lstat(f"/proc/{name}")
             _list_names()[local_node(name)] = name  # a module may add an entry
         return Entry(_describe(name), name_s, LONG_S)

@@ -171,7 +171,7 @@ class Tree:
     # -- attributes ------------------------------------------------------------------------------
 
     def _local(self, name: str, name_s: float) -> Entry:
-        if name.isdigit():
+        if is_number(name):
             mode = DIRECTORY
         elif name in self._modes:
             mode = self._modes[name]

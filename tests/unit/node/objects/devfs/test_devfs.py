@@ -56,7 +56,7 @@ def test_inode_numbers_survive_a_restart(tmp_path: Path) -> None:
 def test_a_terminals_number_tells_its_node() -> None:
     found = [terminal_node(name) for name in ("0", "4095", "4096", "520191")]
     assert found == [1, 1, 2, 127]
-    assert [terminal_node(name) for name in ("", "ptmx", "-1", "9" * 30)] == [0] * 4
+    assert [terminal_node(name) for name in ("", "ptmx", "-1", "²", "9" * 30)] == [0] * 5
 
 
 def test_the_directory_of_a_home() -> None:

@@ -39,6 +39,7 @@ from ssi.node.services.procfs.inodes import (
 )
 from ssi.node.services.procfs.own import Own
 from ssi.node.services.procfs.rows import ListRows, Memory, Report, Row, Rows, mask_stat, split_stat
+from ssi.node.services.procfs.stock import StockTree
 from ssi.node.services.procfs.system import (
     merge_cpuinfo,
     merge_loadavg,
@@ -46,6 +47,7 @@ from ssi.node.services.procfs.system import (
     merge_stat,
     shorten_cpuinfo,
 )
+from ssi.node.services.procfs.tree import Tree
 from support.children import running
 
 STAT = (
@@ -305,6 +307,14 @@ def test_a_scan_between_the_parts_hides_no_change(monkeypatch: pytest.MonkeyPatc
 
     with running(["sleep", "100"]) as child:
         asyncio.run(scan(child))
+
+
+@pytest.mark.parametrize("kind", [Tree, StockTree])
+@pytest.mark.parametrize("name", ["²", "01", "0" + "9" * 30])
+def test_other_digits_name_no_process(kind: type[Tree], name: str) -> None:
+    tree = kind(Mock(), Mock(), Mock(), Mock(), Mock())
+    with pytest.raises(FileNotFoundError):
+        asyncio.run(tree.answer(fuse.Request(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 0, name.encode())))
 
 
 def test_changes_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
