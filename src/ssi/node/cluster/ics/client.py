@@ -10,7 +10,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import Message
 from ssi.node.base.smallfiles import on_failure
-from ssi.node.cluster.ics.parts import WINDOW, Outlet, Receiver, Sender, render
+from ssi.node.cluster.ics.parts import Outlet, Side, render
 
 MAX_CALLS = 4096
 """Calls over one connection at a time; further callers wait."""
@@ -19,33 +19,23 @@ MAX_ID = 2**53
 
 
 A = TypeVar("A")
-T = TypeVar("T")
 
 
-class Stream(Generic[A]):
+class Stream(Side, Generic[A]):
     """An outgoing call: parts go both ways until the answer comes."""
 
     def __init__(self, number: int, outlet: Outlet, answer_type: object) -> None:
-        self.number = number
+        super().__init__(number, outlet)
         self._answer_type = answer_type
-        self._outlet = outlet
-        self._sender = Sender(number, outlet)
-        self._receiver = Receiver(number, outlet)
         self._answer: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
         # An answer that no task awaits is not an error.
         self._answer.add_done_callback(lambda done: done.cancelled() or done.exception())
 
-    async def send(self, payload: object) -> None:
-        """Send a part; waits while the peer is busy. A part after the answer is discarded."""
-        await self._sender.send(payload)
-
     def finish(self) -> None:
         """Say that no more parts follow."""
-        self._sender.finish()
-
-    async def receive(self, kind: type[T]) -> T | None:
-        """Return the next part from the other side, None when there is only the answer left."""
-        return await self._receiver.receive(kind)
+        if self._sends:
+            self._sends = False
+            self._outlet.post(render("finish", id=self.number))
 
     async def answer(self) -> A:
         """Return the answer; raise the peer's SsiError, or NodeLost if no answer will come."""
@@ -60,16 +50,14 @@ class Stream(Generic[A]):
 
     def on_message(self, kind: str, message: Message, size: int) -> None:
         """Handle the peer's message about this call, or raise ProtocolError."""
-        if kind == "part":
-            payload = wire.get_object(message, "payload")
-            if not self._answer.done():
-                self._receiver.put(payload, size)
-        elif kind == "credit":
-            count = wire.get_int(message, "bytes", 1, WINDOW)
-            if not self._answer.done():
-                self._sender.add(count)
-        else:
+        if kind == "answer":
             self._on_answer(message)
+        elif self._answer.done():
+            return  # the call was cancelled while this message was under way
+        elif kind == "part":
+            self.on_part(message, size)
+        else:
+            self.on_credit(message)
 
     def _on_answer(self, message: Message) -> None:
         try:
@@ -93,8 +81,8 @@ class Stream(Generic[A]):
             self._answer.set_exception(outcome)
         else:
             self._answer.set_result(outcome)
-        self._sender.end()
-        self._receiver.end()
+        self.end_sending()
+        self.end_receiving()
 
 
 class Client:

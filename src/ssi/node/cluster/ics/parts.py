@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""One direction of a call that goes on: parts in order, no more under way than there is credit."""
+"""The parts of a call that goes on: in order, and no more under way than there is credit for."""
 
 from __future__ import annotations
 
@@ -38,58 +38,46 @@ def render(kind: str, **fields: object) -> bytes:
     return line
 
 
-class Sender:
-    """Sends the parts of one direction."""
+class Side:
+    """One side of a call: sends its own parts, and keeps the peer's parts until they are used."""
 
     def __init__(self, number: int, outlet: Outlet) -> None:
-        self._number = number
+        self.number = number
         self._outlet = outlet
         self._credit = Credit(WINDOW)
         self._given = WINDOW
-        self._ended = False
+        self._sends = True
+        self._parts: collections.deque[tuple[Message, int]] = collections.deque()
+        self._free = WINDOW
+        self._receives = True
+        self._more = asyncio.Event()
 
     async def send(self, payload: object) -> None:
-        """Send a part; waits while the peer does not consume earlier parts."""
-        line = render("part", id=self._number, payload=payload)
+        """Send a part; waits while the peer is busy. A part after the answer is discarded."""
+        line = render("part", id=self.number, payload=payload)
         await self._credit.take(len(line))
-        if not self._ended:
+        if self._sends:
             self._given -= len(line)
             self._outlet.post(line)
             await self._outlet.drain()
 
-    def add(self, count: int) -> None:
-        """The other side has used `count` bytes; raises ProtocolError if so many were not sent."""
+    def on_credit(self, message: Message) -> None:
+        """Take the peer's credit for the bytes that it has used, or raise ProtocolError."""
+        count = wire.get_int(message, "bytes", 1, WINDOW)
         self._given += count
         if self._given > WINDOW:
             raise ProtocolError("credit for more than was sent")
         self._credit.add(count)
 
-    def finish(self) -> None:
-        """Send no more parts, and say so."""
-        if not self._ended:
-            self._ended = True
-            self._outlet.post(render("finish", id=self._number))
-
-    def end(self) -> None:
+    def end_sending(self) -> None:
         """Release the waiting senders: no receiver wants their parts any more."""
-        self._ended = True
+        self._sends = False
         self._credit.add(_FOREVER)
 
-
-class Receiver:
-    """Keeps the parts of one direction until they are used."""
-
-    def __init__(self, number: int, outlet: Outlet) -> None:
-        self._number = number
-        self._outlet = outlet
-        self._parts: collections.deque[tuple[Message, int]] = collections.deque()
-        self._free = WINDOW
-        self._ended = False
-        self._more = asyncio.Event()
-
-    def put(self, payload: Message, size: int) -> None:
+    def on_part(self, message: Message, size: int) -> None:
         """Take a part that came in a line of `size` bytes, or raise ProtocolError."""
-        if self._ended:
+        payload = wire.get_object(message, "payload")
+        if not self._receives:
             raise ProtocolError("a part behind the last")
         self._free -= size
         if self._free < 0:
@@ -97,21 +85,21 @@ class Receiver:
         self._parts.append((payload, size))
         self._more.set()
 
-    def end(self) -> None:
+    def end_receiving(self) -> None:
         """No more parts will come."""
-        self._ended = True
+        self._receives = False
         self._more.set()
 
     async def receive(self, kind: type[T]) -> T | None:
-        """Return the next part as the data class `kind`, None behind the last."""
+        """Return the peer's next part as the data class `kind`, None behind the last."""
         while not self._parts:
-            if self._ended:
+            if not self._receives:
                 return None
             self._more.clear()
             await self._more.wait()
         payload, size = self._parts.popleft()
         self._free += size
-        if not self._ended:
-            self._outlet.post(render("credit", id=self._number, bytes=size))
+        if self._receives:
+            self._outlet.post(render("credit", id=self.number, bytes=size))
         part: T = wire.get({"payload": payload}, "payload", kind)
         return part

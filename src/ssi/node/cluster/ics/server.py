@@ -4,40 +4,25 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TypeVar
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import Message
 from ssi.node.cluster.ics.client import MAX_CALLS, MAX_ID
-from ssi.node.cluster.ics.parts import WINDOW, Outlet, Receiver, Sender, render
+from ssi.node.cluster.ics.parts import Outlet, Side, render
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
+class Call(Side):
+    """A call as its handler sees it; `node` is the calling node."""
 
-@dataclasses.dataclass(eq=False, repr=False)
-class Call:
-    """A call as its handler sees it."""
-
-    node: int
-    """The calling node."""
-    name: str
-    payload: Message
-    sender: Sender
-    receiver: Receiver
-
-    async def receive(self, kind: type[T]) -> T | None:
-        """Return the next part from the caller, None behind the last."""
-        return await self.receiver.receive(kind)
-
-    async def send(self, payload: object) -> None:
-        """Send the caller a part; waits while the caller does not consume earlier parts."""
-        await self.sender.send(payload)
+    def __init__(self, number: int, outlet: Outlet, node: int, payload: Message) -> None:
+        super().__init__(number, outlet)
+        self.node = node
+        self.payload = payload
 
 
 Handler = Callable[[Call], Awaitable[object]]
@@ -82,11 +67,11 @@ class Server:
         elif number not in self._running:
             return  # the call's handler ended while this message was under way
         elif kind == "part":
-            self._running[number].receiver.put(wire.get_object(message, "payload"), size)
+            self._running[number].on_part(message, size)
         elif kind == "finish":
-            self._running[number].receiver.end()
+            self._running[number].end_receiving()
         elif kind == "credit":
-            self._running[number].sender.add(wire.get_int(message, "bytes", 1, WINDOW))
+            self._running[number].on_credit(message)
         elif number in self._uncancelled:
             self._uncancelled.pop(number).cancel()
 
@@ -98,28 +83,27 @@ class Server:
         if len(self._running) >= MAX_CALLS:
             raise ProtocolError(f"more than {MAX_CALLS} calls at once")
         self._last = number
-        sender, receiver = Sender(number, self._outlet), Receiver(number, self._outlet)
+        self._running[number] = call = Call(number, self._outlet, self._node, payload)
         if alone:
-            receiver.end()
-        self._running[number] = call = Call(self._node, name, payload, sender, receiver)
-        self._uncancelled[number] = task = self._group.create_task(self._run(number, call))
+            call.end_receiving()
+        self._uncancelled[number] = task = self._group.create_task(self._run(name, call))
         # Not at the end of the coroutine: a task that is cancelled at once never runs.
         task.add_done_callback(lambda task: self._end(number, task))
 
-    async def _run(self, number: int, call: Call) -> bytes:
+    async def _run(self, name: str, call: Call) -> bytes:
         """Run the handler; return the line with its answer."""
         try:
-            if call.name not in self._handlers:
-                raise SsiError(f"the node daemon knows no {call.name!r:.60}")
-            return render("answer", id=number, payload=await self._handlers[call.name](call))
+            if name not in self._handlers:
+                raise SsiError(f"the node daemon knows no {name!r:.60}")
+            return render("answer", id=call.number, payload=await self._handlers[name](call))
         except SsiError as error:
-            return _render_error(number, error)
+            return _render_error(call.number, error)
         except Exception:
-            logger.exception("%s, asked by node%d", call.name, self._node)
-            return _render_error(number, SsiError("an error in the node daemon; see its log"))
+            logger.exception("%s, asked by node%d", name, self._node)
+            return _render_error(call.number, SsiError("an error in the node daemon; see its log"))
 
     def _end(self, number: int, task: asyncio.Task[bytes]) -> None:
-        self._running.pop(number).sender.end()
+        self._running.pop(number).end_sending()
         self._uncancelled.pop(number, None)
         if task.cancelled():
             self._outlet.post(_render_error(number, SsiError("the call was cancelled")))

@@ -22,7 +22,6 @@ import pytest
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import decode, encode, load
 from ssi.node.base import fuse
-from ssi.node.cluster.ics.parts import Receiver, Sender
 from ssi.node.cluster.ics.server import Call
 from ssi.node.services.procfs import own
 from ssi.node.services.procfs.files import read_file
@@ -260,11 +259,11 @@ def test_nonsense_is_not_added(merge: Callable[[Sequence[str], str], str], text:
 # -- a node's reports ----------------------------------------------------------------------------
 
 
-class Told(Sender):
+class Told(Call):
     """Parts of an answer."""
 
     def __init__(self) -> None:
-        super().__init__(1, Mock())
+        super().__init__(1, Mock(), 2, {})
         self.rows: list[Row] = []
 
     async def send(self, body: object) -> None:
@@ -280,8 +279,7 @@ def own_with(*, hidden: set[int], terminals: dict[int, int]) -> Own:
 
 async def ask(asked: Own, life: str = "", since: int = 0) -> tuple[dict[int, Row], Report]:
     told = Told()
-    call = Call(2, "processes", {}, told, Receiver(1, Mock()))
-    answer = await asked.answer(ListRows(life, since), call)
+    answer = await asked.answer(ListRows(life, since), told)
     rows = [*told.rows, *answer.rows]
     return {row.pid: row for row in rows}, answer
 
