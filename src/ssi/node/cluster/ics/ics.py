@@ -17,6 +17,7 @@ from ssi.node.cluster.ics.endpoints import Endpoints
 from ssi.node.cluster.ics.gate import Gate
 from ssi.node.cluster.ics.known import Hello, Known
 from ssi.node.cluster.ics.link import Link
+from ssi.node.cluster.ics.parts import T
 from ssi.node.cluster.ics.request import A, Request
 from ssi.node.cluster.ics.secure import KEY_BYTES, Security, make_security
 from ssi.node.cluster.ics.server import Call, Handler, Server
@@ -128,6 +129,14 @@ class Ics:
                 return await it.answer()
         except TimeoutError as error:
             raise TimedOut(f"node{node} did not answer within {timeout_s:g} s") from error
+
+    async def collect(self, node: int, request: Request[A], kind: type[T]) -> tuple[list[T], A]:
+        """Return the parts that `node` sends for a request, and its answer; raises SsiError."""
+        parts = []
+        async with self.call(node, request, alone=True) as stream:
+            while part := await stream.receive(kind):
+                parts.append(part)
+            return parts, await stream.answer()
 
     @contextlib.asynccontextmanager
     async def call(

@@ -82,15 +82,11 @@ class Tree:
         self, node: int, path: str, *, inside: bool = False
     ) -> tuple[FileInfo, list[FileInfo]]:
         """Return the attributes and entries of a path on a node; raises OSError."""
-        entries, request = [], StatDevice(path, inside)
         if not self._rpc.is_alive(node):
             raise OSError(errno.ENOENT, f"node{node} is down")
         try:
-            async with asyncio.timeout(TIMEOUT_S), self._ics.call(node, request) as stream:
-                stream.finish()
-                while entry := await stream.receive(FileInfo):
-                    entries.append(entry)
-                found = await stream.answer()
+            async with asyncio.timeout(TIMEOUT_S):
+                entries, found = await self._ics.collect(node, StatDevice(path, inside), FileInfo)
         except (TimedOut, TimeoutError) as error:
             raise OSError(errno.ETIMEDOUT, "no answer") from error
         except SsiError as error:

@@ -77,20 +77,16 @@ async def answer_file(request: ReadFile, call: Call) -> int:
 
 async def ask_file(ics: Ics, node: int, place: Place, uid: int) -> bytes:
     """Read `place` on `node` with the permissions of user `uid`; raises OSError."""
-    data = bytearray()
     try:
-        async with asyncio.timeout(TIMEOUT_S), ics.call(node, ReadFile(place.node, uid)) as stream:
-            stream.finish()
-            while (part := await stream.receive(Piece)) and len(data) <= MAX_FILE:
-                data += part.data
-            number = await stream.answer()
+        async with asyncio.timeout(TIMEOUT_S):
+            pieces, number = await ics.collect(node, ReadFile(place.node, uid), Piece)
     except (TimedOut, TimeoutError) as error:
         raise OSError(errno.ETIMEDOUT, "no answer") from error
     except SsiError as error:
         raise OSError(errno.ESRCH, str(error)) from error
     if number:
         raise OSError(number, os.strerror(number))
-    return bytes(data)
+    return b"".join(piece.data for piece in pieces)
 
 
 async def ask_names(ics: Ics, node: int, place: Place, uid: int) -> list[str]:

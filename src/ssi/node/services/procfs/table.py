@@ -115,18 +115,14 @@ class Table:
         """Ask one node; return the PIDs of the changed processes."""
         known = self._known.get(node, _Known())
         request = ListRows(known.life, known.number, missed)
-        rows: list[Row] = []
         try:
-            async with asyncio.timeout(SILENT_S), self._ics.call(node, request) as stream:
-                stream.finish()
-                while part := await stream.receive(Rows):
-                    rows += part.rows
-                report = await stream.answer()
+            async with asyncio.timeout(SILENT_S):
+                parts, report = await self._ics.collect(node, request, Rows)
         except (SsiError, TimeoutError) as error:
             reason = str(error) or f"no answer within {SILENT_S:.0f} s"
             logger.warning("node%d does not report its processes: %s", node, reason)
             return ()
-        new = {row.pid: row for row in [*rows, *report.rows]}
+        new = {row.pid: row for part in [*parts, report] for row in part.rows}
         gone = known.rows.keys() - new.keys() if report.whole else set(report.gone)
         remaining = {pid: row for pid, row in known.rows.items() if pid not in gone}
         self._known[node] = _Known(report.life, report.number, report.booted, remaining | new)
