@@ -117,6 +117,9 @@ class Wanted:
     about: int = 0
 
 
+Notify = Callable[[], None]
+"""Is to be called when a polled descriptor has events."""
+
 Reopen = Callable[[int], Awaitable[int | None]]
 """Returns the handle for a thread that opens the device by name; None refuses the open."""
 
@@ -128,22 +131,26 @@ class _Request(fuse.Request):
     about: int
 
 
-class Owner(Protocol):
-    """The component that serves the handles of one kind."""
+class Owner:
+    """The component that serves the handles of one kind, and refuses what it does not override."""
 
-    async def read(self, wanted: Wanted, size: int) -> Result:
+    async def read(self, _wanted: Wanted, _size: int, /) -> Result:
         """Read."""
+        return Result(-errno.EINVAL)
 
-    async def write(self, wanted: Wanted, data: bytes) -> Result:
+    async def write(self, _wanted: Wanted, _data: bytes, /) -> Result:
         """Write."""
+        return Result(-errno.EINVAL)
 
     async def control(
-        self, wanted: Wanted, command: int, argument: int, data: bytes, returned: int
+        self, _wanted: Wanted, _command: int, _argument: int, _data: bytes, _returned: int, /
     ) -> Result:
-        """Do an ioctl, which points to `data` and returns so many bytes, or has an argument."""
+        """Do an ioctl, which points to data and returns so many bytes, or has an argument."""
+        return Result(-errno.ENOTTY)
 
-    async def poll(self, wanted: Wanted, events: int, notify: Callable[[], None] | None) -> Result:
-        """Return which events there are; `notify` is to be called when there are some."""
+    async def poll(self, _wanted: Wanted, _events: int, _notify: Notify | None, /) -> Result:
+        """Return which events there are."""
+        return Result(-errno.EIO)
 
     async def cancel(self, wanted: Wanted) -> None:
         """Interrupt a pending request."""

@@ -13,20 +13,19 @@ import errno
 import os
 import select
 import signal
-from collections.abc import Callable
 
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid, read_caller, read_memory
 from ssi.node.base.processes import MAX_START_TIME, start_of
-from ssi.node.base.smallfiles import read_record
+from ssi.node.base.smallfiles import closing_fd, read_record
 from ssi.node.base.waiting import wait_readable
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import KIND_SHIFT, Kind
 from ssi.node.porter.opened import kind_of
-from ssi.node.process.device import PATH, Device, Result, Wanted
+from ssi.node.process.device import PATH, Device, Notify, Owner, Result, Wanted
 from ssi.node.process.foreign import Foreign, is_forged
 from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
 from ssi.node.process.listener import CONTINUE, HeldCall, Verdict
@@ -53,7 +52,7 @@ class WaitExit(Request[None], kind="wait-exit"):
     start_time: Natural
 
 
-class Pidfds:
+class Pidfds(Owner):
     """The owner of pidfd handles: a PID and a start time name one process for ever."""
 
     def __init__(
@@ -65,7 +64,7 @@ class Pidfds:
         self._device = device
         self._watched: dict[int, asyncio.Task[None]] = {}
         """The tasks that wait for the end of polled processes, by handle."""
-        self._polled: dict[int, list[Callable[[], None]]] = {}
+        self._polled: dict[int, list[Notify]] = {}
         self._ended: set[int] = set()
         """Handles of processes that have ended."""
         foreign.judges[OPEN] = self._open
@@ -116,24 +115,7 @@ class Pidfds:
 
     # -- operations on a descriptor --------------------------------------------------------------
 
-    async def read(self, wanted: Wanted, size: int) -> Result:
-        """Refuse the read: a pidfd has no data."""
-        del wanted, size
-        return Result(-errno.EINVAL)
-
-    async def write(self, wanted: Wanted, data: bytes) -> Result:
-        """Refuse the write: a pidfd takes no data."""
-        del wanted, data
-        return Result(-errno.EINVAL)
-
-    async def control(
-        self, wanted: Wanted, command: int, argument: int, data: bytes, returned: int
-    ) -> Result:
-        """Refuse the ioctl: a pidfd is not a terminal."""
-        del wanted, command, argument, data, returned
-        return Result(-errno.ENOTTY)
-
-    async def poll(self, wanted: Wanted, events: int, notify: Callable[[], None] | None) -> Result:
+    async def poll(self, wanted: Wanted, events: int, notify: Notify | None) -> Result:
         """Return whether the process has ended."""
         handle = wanted.handle
         if handle in self._ended:
@@ -143,9 +125,6 @@ class Pidfds:
         if notify:
             self._polled.setdefault(handle, []).append(notify)
         return Result(0)
-
-    async def cancel(self, wanted: Wanted) -> None:
-        """Do nothing: no request on a pidfd takes long."""
 
     def release(self, handle: int) -> None:
         """Stop watching the process; the pollers of its other pidfds poll again."""
@@ -186,13 +165,10 @@ class Pidfds:
 
     async def _answer_wait_exit(self, request: WaitExit, _: Call) -> None:
         pid, start_time = request.pid, request.start_time
-        with contextlib.suppress(ProcessLookupError, FileNotFoundError):
-            fd = os.pidfd_open(pid)
-            try:
-                if self._stands_for_itself(pid) and start_time in {0, start_of(pid)}:
-                    await wait_readable(fd)
-            finally:
-                os.close(fd)
+        gone = contextlib.suppress(ProcessLookupError, FileNotFoundError)
+        with gone, closing_fd(os.pidfd_open(pid)) as fd:
+            if self._stands_for_itself(pid) and start_time in {0, start_of(pid)}:
+                await wait_readable(fd)
 
     def _stands_for_itself(self, pid: int) -> bool:
         return self._locator.is_ghost(pid) or not self._locator.only_holds_pid(pid)

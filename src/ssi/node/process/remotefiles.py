@@ -24,7 +24,7 @@ from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.porter.frames import About, Flag, Frame, Kind, Operation, Type, end_of
 from ssi.node.process.bodies import Bodies
-from ssi.node.process.device import Device, Result, Wanted
+from ssi.node.process.device import Device, Owner, Result, Wanted
 from ssi.node.process.jobcontrol import has_members, parent_of, refuses, session_of, stop_for
 from ssi.node.process.lifecycle.body import Body, on_lend
 from ssi.node.process.messages import OrderGhost
@@ -88,8 +88,8 @@ async def _wait_opened(thread: int) -> str:
     return path or ""
 
 
-class RemoteFiles:
-    """The owner of the remote device's handles."""
+class RemoteFiles(Owner):
+    """The owner of the remote device's handles. A poll comes here only if no ghost is left."""
 
     def __init__(self, rpc: Rpc, bodies: Bodies, stand_ins: StandIns, device: Device) -> None:
         self._porter = device.porter
@@ -146,11 +146,6 @@ class RemoteFiles:
         with contextlib.suppress(OSError):
             owner = self._porter.owner(self._bodies.of(wanted.handle)[0].home)
             self._porter.cancel_there(owner, Kind.FILE, wanted.number | AGAIN)
-
-    async def poll(self, wanted: Wanted, events: int, notify: Callable[[], None] | None) -> Result:
-        """Refuse: no ghost is left."""
-        del wanted, events, notify
-        return Result(-errno.EIO)
 
     # -- calls that the ghost makes, as a member of its terminal's session -----------------------
 
