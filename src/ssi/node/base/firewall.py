@@ -8,7 +8,6 @@ while a user's program runs, has a higher port.
 
 from __future__ import annotations
 
-import contextlib
 import ipaddress
 import socket
 import struct
@@ -17,7 +16,6 @@ from collections.abc import Iterator
 from ssi.common import totem
 from ssi.common.addresses import MULTICAST, NETWORK, PREFIX_LENGTH
 from ssi.node.base import nftables
-from ssi.node.base.netlink import Netlink
 from ssi.node.base.nftables import FIRST, IP_PROTOCOL, equal, load, load_meta
 
 HALF_PORT, ROOT_PORT = 331, 332
@@ -54,5 +52,5 @@ def _describe_table() -> Iterator[tuple[int, bytes]]:
 
 def block_users() -> None:
     """Drop the packets of users' sockets to those services; raises OSError."""
-    with contextlib.closing(Netlink(nftables.PROTOCOL)) as line:
-        line.change(nftables.BEGIN, nftables.END, nftables.BATCH, _describe_table())
+    with nftables.Nftables() as line:
+        line.change(_describe_table())

@@ -6,15 +6,14 @@ from __future__ import annotations
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
+from typing import Self
 
 _HEAD = struct.Struct("=IHHII")
 _ATTRIBUTE = struct.Struct("=HH")
-_REQUEST, _ACKNOWLEDGE, _DUMP = 1, 4, 0x300
+_REQUEST, ACKNOWLEDGE, _DUMP = 1, 4, 0x300
 CREATE, EXCLUSIVE, REPLACE = 0x400, 0x200, 0x100
 """Flags of requests that create an object."""
-_APPEND = 0x800
-"""Without this flag nftables puts a new rule before the others."""
 _ERROR, _DONE = 2, 3
 _NESTED = 0x8000
 _BUFFER_BYTES = 1 << 16
@@ -31,14 +30,18 @@ def nest(kind: int, *attributes: bytes) -> bytes:
     return attribute(kind | _NESTED, b"".join(attributes))
 
 
-def read_attributes(data: bytes) -> dict[int, bytes]:
-    """Return the attributes in `data` by their kinds."""
-    found, start = {}, 0
+def split_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the kind and the data of each attribute in `data`."""
+    start = 0
     while start + _ATTRIBUTE.size <= len(data):
         length, kind = _ATTRIBUTE.unpack_from(data, start)
-        found[kind & ~_NESTED] = data[start + _ATTRIBUTE.size : start + length]
+        yield kind & ~_NESTED, data[start + _ATTRIBUTE.size : start + length]
         start += max(length, _ATTRIBUTE.size) + 3 & ~3
-    return found
+
+
+def read_attributes(data: bytes) -> dict[int, bytes]:
+    """Return the attributes in `data` by their kinds."""
+    return dict(split_attributes(data))
 
 
 class Netlink:
@@ -51,26 +54,19 @@ class Netlink:
         self._socket.settimeout(ANSWER_S)
         self._number = 0
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
     def close(self) -> None:
         """Close the socket."""
         self._socket.close()
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
         """Make a request that changes something or asks for one thing; raises OSError."""
-        return list(self._ask(kind, body, _ACKNOWLEDGE | flags))
-
-    def change(
-        self, begin: int, end: int, body: bytes, changes: Iterable[tuple[int, bytes]]
-    ) -> None:
-        """Make requests between a `begin` and an `end` of this body: all or none of them.
-
-        Raises OSError.
-        """
-        first, sent = self._number + 1, self._pack(begin, body, 0)
-        for kind, payload in changes:
-            sent += self._pack(kind, payload, CREATE | _APPEND)
-        self._socket.send(sent + self._pack(end, body, _ACKNOWLEDGE))
-        list(self._answers(first))
+        return list(self._ask(kind, body, ACKNOWLEDGE | flags))
 
     def dump(self, kind: int, body: bytes) -> Iterator[bytes]:
         """Return all objects of a kind; raises OSError."""

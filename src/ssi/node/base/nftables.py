@@ -5,20 +5,30 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator
 
-from ssi.node.base.netlink import attribute, nest, read_attributes
+from ssi.node.base.netlink import (
+    ACKNOWLEDGE,
+    CREATE,
+    Netlink,
+    attribute,
+    nest,
+    read_attributes,
+    split_attributes,
+)
 
-PROTOCOL = 12  # NETLINK_NETFILTER
+_PROTOCOL = 12  # NETLINK_NETFILTER
 _TABLES = 10 << 8
 NEW_TABLE, GET_TABLE, NEW_CHAIN, NEW_RULE, NEW_SET, NEW_ELEMENTS, GET_ELEMENTS, DESTROY_ELEMENTS = (
     _TABLES | command for command in (0, 1, 3, 6, 9, 12, 13, 30)
 )
-BEGIN, END = 16, 17
+_BEGIN, _END = 16, 17
+_APPEND = 0x800
+"""Without this flag nftables puts a new rule before the others."""
 
 _BOTH_FAMILIES = 1
 HEAD = struct.pack(">BBH", _BOTH_FAMILIES, 0, 0)
-BATCH = struct.pack(">BBH", 0, 0, _TABLES >> 8)
+_BATCH = struct.pack(">BBH", 0, 0, _TABLES >> 8)
 
 _IS_MAP, _HAS_TIMEOUTS = 8, 16
 _ELEMENT = 1
@@ -79,16 +89,26 @@ def elements(
     return HEAD + string(1, table) + string(2, name) + nest(3, *listed)
 
 
-def read_elements(payload: bytes) -> Mapping[bytes, bytes]:
-    """Return the elements of a map from the kernel's answer."""
-    found = {}
-    listed, start = read_attributes(payload[len(HEAD) :]).get(3, b""), 0
-    while start < len(listed):
-        (length,) = struct.unpack_from("=H", listed, start)
-        parts = read_attributes(listed[start + 4 : start + length])
-        found[read_attributes(parts[_KEY])[_VALUE]] = read_attributes(parts[_DATA])[_VALUE]
-        start += length + 3 & ~3
-    return found
+class Nftables(Netlink):
+    """A socket of nftables; the methods raise OSError."""
+
+    def __init__(self) -> None:
+        super().__init__(_PROTOCOL)
+
+    def change(self, changes: Iterable[tuple[int, bytes]]) -> None:
+        """Make all of these requests, or none."""
+        first, sent = self._number + 1, self._pack(_BEGIN, _BATCH, 0)
+        for kind, payload in changes:
+            sent += self._pack(kind, payload, CREATE | _APPEND)
+        self._socket.send(sent + self._pack(_END, _BATCH, ACKNOWLEDGE))
+        list(self._answers(first))
+
+    def list_elements(self, table: str, name: str) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the keys of a map with their marks."""
+        for reply in self.dump(GET_ELEMENTS, HEAD + string(1, table) + string(2, name)):
+            for _, element in split_attributes(read_attributes(reply[len(HEAD) :]).get(3, b"")):
+                parts = read_attributes(element)
+                yield read_attributes(parts[_KEY])[_VALUE], read_attributes(parts[_DATA])[_VALUE]
 
 
 # -- rules ---------------------------------------------------------------------------------------

@@ -8,7 +8,6 @@ import dataclasses
 import socket
 import struct
 from collections.abc import Iterator
-from typing import Self
 
 from ssi.common.addresses import is_ipv6, pack
 from ssi.node.base.netlink import CREATE, EXCLUSIVE, REPLACE, Netlink, attribute, read_attributes
@@ -78,35 +77,29 @@ class Rule:
         )  # fmt: skip
 
 
-class Routes:
+class Routes(Netlink):
     """Changes addresses, routes and rules; raises OSError.
 
     Adding an existing entry, or deleting a missing entry, is not an error.
     """
 
     def __init__(self) -> None:
-        self._line = Netlink(socket.NETLINK_ROUTE)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._line.close()
+        super().__init__(socket.NETLINK_ROUTE)
 
     def _add(self, kind: int, *parts: bytes, flags: int = CREATE | EXCLUSIVE) -> None:
         with contextlib.suppress(FileExistsError):
-            self._line.ask(kind, b"".join(parts), flags)
+            self.ask(kind, b"".join(parts), flags)
 
     def _delete(self, kind: int, *parts: bytes) -> None:
         with contextlib.suppress(OSError):
-            self._line.ask(kind, b"".join(parts))
+            self.ask(kind, b"".join(parts))
 
     # -- addresses -----------------------------------------------------------------------------
 
     def list_single(self, *devices: str) -> Iterator[str]:
         """Yield the addresses of these interfaces that are alone in their networks."""
         indexes = {socket.if_nametoindex(device) for device in devices}
-        for payload in self._line.dump(_GET_ADDRESS, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
+        for payload in self.dump(_GET_ADDRESS, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
             family, length, _, _, index = _ADDRESS.unpack_from(payload)
             packed = read_attributes(payload[_ADDRESS.size :]).get(_AT, b"")
             if index in indexes and length == 8 * len(packed):

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Mapping
 
 from ssi.node.base import nftables
-from ssi.node.base.netlink import Netlink
+from ssi.node.base.nftables import Nftables
 from ssi.node.objects.connections.routing import MarkRoutes
 from ssi.node.objects.connections.rules import TABLE, Map, describe_table
 
@@ -26,14 +26,14 @@ class Packets:
         self._routes = MarkRoutes(interface)
         self._is_there = False
 
-    def _prepare(self, line: Netlink) -> None:
+    def _prepare(self, line: Nftables) -> None:
         """Make the table, unless an earlier ssid has done so."""
         if self._is_there:
             return
         try:
             line.ask(nftables.GET_TABLE, nftables.HEAD + nftables.string(1, TABLE))
         except FileNotFoundError:
-            line.change(nftables.BEGIN, nftables.END, nftables.BATCH, describe_table())
+            line.change(describe_table())
         self._is_there = True
 
     def change(self, marks: Mapping[Map, Mapping[bytes, int | None]], *, lasts_ms: int = 0) -> None:
@@ -53,20 +53,14 @@ class Packets:
                         nftables.NEW_ELEMENTS,
                         nftables.elements(TABLE, name, new, lasts_ms=lasts_ms),
                     ))  # fmt: skip
-        with _opened() as line:
+        with Nftables() as line:
             self._prepare(line)
-            line.change(nftables.BEGIN, nftables.END, nftables.BATCH, changes)
+            line.change(changes)
 
     def read(self, name: Map) -> dict[bytes, int]:
         """Return the marks in a map; raises OSError."""
         found: dict[bytes, int] = {}
-        question = nftables.HEAD + nftables.string(1, TABLE) + nftables.string(2, name)
-        with _opened() as line, contextlib.suppress(FileNotFoundError):
-            for reply in line.dump(nftables.GET_ELEMENTS, question):
-                for key, value in nftables.read_elements(reply).items():
-                    found[key] = int.from_bytes(value, "little")
+        with Nftables() as line, contextlib.suppress(FileNotFoundError):
+            for key, mark in line.list_elements(TABLE, name):
+                found[key] = int.from_bytes(mark, "little")
         return found
-
-
-def _opened() -> contextlib.closing[Netlink]:
-    return contextlib.closing(Netlink(nftables.PROTOCOL))

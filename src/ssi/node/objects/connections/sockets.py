@@ -72,7 +72,7 @@ def list_all() -> Iterator[tuple[int, Socket]]:
 
     A connection that is not accepted yet has inode 0.
     """
-    with contextlib.closing(Netlink(_SOCK_DIAG)) as line:
+    with Netlink(_SOCK_DIAG) as line:
         for protocol in Protocol:
             for family in socket.AF_INET, socket.AF_INET6:
                 question = _ASK.pack(family, NUMBERS[protocol], 0, _ALL) + bytes(_ID.size)
@@ -108,7 +108,7 @@ def end(connections: Collection[Connection]) -> None:
     wanted = {one.ends for one in connections if one.protocol is Protocol.TCP}
     # Without a socket's own name the kernel would destroy the listener on the port.
     found = [one for _, one in list_all() if one.ends in wanted and one.protocol is Protocol.TCP]
-    with contextlib.closing(Netlink(_SOCK_DIAG)) as line:
+    with Netlink(_SOCK_DIAG) as line:
         for one in found:
             with contextlib.suppress(FileNotFoundError):  # the socket has ended by itself
                 line.ask(_DESTROY, one.name)

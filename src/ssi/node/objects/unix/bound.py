@@ -54,7 +54,7 @@ def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:
         socket.AF_UNIX, 0, 0, _ALL_STATES, inode or 0, show, _NO_COOKIE, _NO_COOKIE
     )
     # The kernel answers with an error if the socket is gone.
-    with contextlib.closing(Netlink(_DIAG)) as line, contextlib.suppress(OSError):
+    with Netlink(_DIAG) as line, contextlib.suppress(OSError):
         ask = line.dump if inode is None else line.ask
         for reply in ask(_BY_FAMILY, request):
             kind, state, number = _REPLY.unpack_from(reply)

@@ -14,7 +14,7 @@ from pathlib import Path
 from ssi.common.addresses import is_ipv6, node_address, pack
 from ssi.node.base.firewall import IPVS_SYNC
 from ssi.node.base.netlink import Netlink, attribute, nest, read_attributes
-from ssi.node.base.smallfiles import read_text
+from ssi.node.base.smallfiles import on_failure, read_text
 from ssi.node.cluster.state.listeners import Port, Protocol
 from ssi.node.objects.connections.connection import NUMBERS
 from ssi.node.services.address.ports import PORTS
@@ -88,29 +88,22 @@ def parse_table(text: str, address: str) -> dict[Port, dict[int, Dest]]:
     return table
 
 
-class Ipvs:
-    """The table for one address."""
+class Ipvs(Netlink):
+    """The table for one address; a close leaves the table as it is."""
 
     def __init__(self, address: str) -> None:
         """Raises OSError if the kernel has no balancer."""
         self._address = address
         self._own = pack(address)
         self._is_ipv6 = is_ipv6(address)
-        self._line = Netlink(_GENERIC)
+        super().__init__(_GENERIC)
         payload = struct.pack("=BBH", _FIND_FAMILY, 1, 0) + attribute(_FAMILY_NAME, b"IPVS\0")
-        try:
-            (reply,) = self._line.ask(_GENERIC, payload)
-        except OSError:
-            self._line.close()
-            raise
+        with on_failure(self.close):
+            (reply,) = self.ask(_GENERIC, payload)
         self._family = int.from_bytes(read_attributes(reply[4:])[_FAMILY_ID], "little")
 
-    def close(self) -> None:
-        """Leave the table as it is."""
-        self._line.close()
-
     def _do(self, command: int, *attributes: bytes) -> None:
-        self._line.ask(self._family, struct.pack("=BBH", command, 0, 0) + b"".join(attributes))
+        self.ask(self._family, struct.pack("=BBH", command, 0, 0) + b"".join(attributes))
 
     def read(self) -> dict[Port, dict[int, Dest]]:
         """Return the table."""

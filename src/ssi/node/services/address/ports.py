@@ -66,19 +66,15 @@ def merge_ports(now: Ports, before: Ports, frozen: Set[Port]) -> Ports:
     return {place: tuple(sorted(ports)) for place, ports in merged.items() if ports}
 
 
-class Sockets:
+class Sockets(Netlink):
     """The kernel's list of this node's sockets; the methods raise OSError."""
 
     def __init__(self) -> None:
-        self._line = Netlink(_SOCK_DIAG)
-
-    def close(self) -> None:
-        """Close the netlink socket."""
-        self._line.close()
+        super().__init__(_SOCK_DIAG)
 
     def _ask_tcp(self, states: int) -> Iterator[tuple[int, bytes, int, bytes, bytes]]:
         """Yield port and address of each TCP socket, and of its other end, and its attributes."""
-        for reply in self._line.dump(_TCP, _ASK_TCP.pack(0, 0, 0, bytes(48), states, 0)):
+        for reply in self.dump(_TCP, _ASK_TCP.pack(0, 0, 0, bytes(48), states, 0)):
             family, port, other, bound, peer = _REPLY.unpack_from(reply)
             yield port, _shorten(family, bound), other, _shorten(family, peer), reply[_MORE:]
 
@@ -86,7 +82,7 @@ class Sockets:
         """Yield port and address of each UDP socket that is not connected."""
         for asked in socket.AF_INET, socket.AF_INET6:
             question = _ASK.pack(asked, socket.IPPROTO_UDP, 0, _UNCONNECTED, bytes(48))
-            for reply in self._line.dump(_BY_FAMILY, question):
+            for reply in self.dump(_BY_FAMILY, question):
                 family, port, _, bound, _ = _REPLY.unpack_from(reply)
                 yield port, _shorten(family, bound)
 

@@ -106,7 +106,7 @@ class ClusterAddress:
         except OSError as error:
             logger.warning("%s leads nowhere: this kernel has no IPVS: %s", self._initial[0], error)
             return
-        with contextlib.closing(ipvs), contextlib.closing(sockets):
+        with ipvs, sockets:
             try:
                 prepare(self._interface)
                 ipvs.accept_sync(self._interface)
@@ -252,7 +252,7 @@ class ClusterAddress:
     async def _answer_connections(self, request: ListConnections, _: Call) -> bytes:
         address = parse_cluster_address(request.address)
         try:
-            with contextlib.closing(Sockets()) as sockets:
+            with Sockets() as sockets:
                 connections = sockets.list_connections(address)
         except OSError as error:
             raise SsiError(f"the kernel does not list its sockets: {error}") from error
