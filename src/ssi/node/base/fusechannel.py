@@ -13,7 +13,9 @@ import contextlib
 import errno
 import logging
 import os
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Generic, TypeVar
 
 from ssi.common.errors import ProtocolError
 from ssi.node.base import fuse
@@ -21,6 +23,13 @@ from ssi.node.base.fuse import ERESTARTSYS, UNANSWERED, Op, Request
 from ssi.node.base.tasks import Tasks
 
 logger = logging.getLogger(__name__)
+
+LAST_S = 5.0
+"""The longest time from the first read of a file or a directory to the last."""
+
+MOST_READERS = 64
+
+T = TypeVar("T")
 
 Answer = Callable[[Request], Awaitable[bytes]]
 """Returns the body of a reply, or raises OSError."""
@@ -46,6 +55,35 @@ def answer_by(answers: Mapping[int, Answer]) -> Answer:
         raise OSError(errno.ENOSYS, f"FUSE request {request.op}")
 
     return answer
+
+
+class Readings(Generic[T]):
+    """Files and directories that are read piece by piece: all of a reader's are of one moment.
+
+    The kernel sends reads but no opens, so ssid identifies a reader by its thread and the file.
+    """
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[int, int], tuple[float, T]] = {}
+
+    async def find(self, request: Request, fetch: Callable[[], Awaitable[T]]) -> T:
+        """Return the reader's whole content; call `fetch` for the first piece."""
+        _, offset, _ = request.reading
+        reader = request.node, request.pid
+        known = self._known.pop(reader, None)
+        if not known or not offset or time.monotonic() - known[0] > LAST_S:
+            known = time.monotonic(), await fetch()
+        self._known[reader] = known
+        while len(self._known) > MOST_READERS:
+            self._known.pop(next(iter(self._known)))
+        return known[1]
+
+    async def read(
+        self: Readings[bytes], request: Request, fetch: Callable[[], Awaitable[bytes]]
+    ) -> bytes:
+        """Return the requested piece of a file."""
+        _, offset, size = request.reading
+        return (await self.find(request, fetch))[offset : offset + size]
 
 
 class Channel:

@@ -15,14 +15,13 @@ import errno
 import os
 import re
 import stat
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 from ssi.common.errors import SsiError, TimedOut
 from ssi.node.base import fuse
 from ssi.node.base.fuse import Attributes, Entry, Op, Request
-from ssi.node.base.fusechannel import answer_by
+from ssi.node.base.fusechannel import Readings, answer_by
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.devfs import streams
@@ -40,8 +39,6 @@ SHORT_S = 1.0
 """How long the kernel caches an entry: the device's node looks the path up again on each open."""
 
 TIMEOUT_S = 5.0
-LISTED_S = 5.0
-REMEMBERED = 32
 DIRECTORY = stat.S_IFDIR | 0o755
 NODE = re.compile(r"node([1-9]\d{0,3})")
 
@@ -69,8 +66,7 @@ class Tree:
         self._inodes = inodes
         self._rpc = rpc
         self._ics = ics
-        self._listed: dict[int, tuple[float, list[FileInfo]]] = {}
-        """The last listing of each directory, for a reader that continues the listing."""
+        self._listings = Readings[tuple[FileInfo, list[FileInfo]]]()
         self.answer = answer_by({
             Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.READLINK: self._read_link,
             Op.READDIRPLUS: self._list,
@@ -235,14 +231,7 @@ class Tree:
         return fuse.pack_listing(parts, request)
 
     async def _read_directory(self, request: Request, node: int, path: str) -> list[FileInfo]:
-        _, offset, _ = request.reading
-        known = self._listed.get(request.node)
-        if known and offset and time.monotonic() - known[0] < LISTED_S:
-            return known[1]
-        _, infos = await self._ask(node, path, inside=True)
-        self._listed[request.node] = time.monotonic(), infos
-        while len(self._listed) > REMEMBERED:
-            self._listed.pop(next(iter(self._listed)))
+        _, infos = await self._listings.find(request, lambda: self._ask(node, path, inside=True))
         return infos
 
 

@@ -26,11 +26,11 @@ from ssi.common.nodes import parse_node
 from ssi.node.base import fuse
 from ssi.node.base.caller import read_caller
 from ssi.node.base.fuse import Attributes, Entry, Op, Request
+from ssi.node.base.fusechannel import Readings
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.departures import Departures
 from ssi.node.migration.obstacles.obstacles import Obstacles
 from ssi.node.services.procfs.inodes import CANTMOVE, DIRECTORY, FILES, GOTO, ControlPlace
-from ssi.node.services.procfs.readings import Readings
 
 LONG_S = 3600.0
 REMEMBERED_S = 60.0
@@ -56,7 +56,7 @@ class Control:
         self._obstacles = obstacles
         self._begun: dict[tuple[int, int], _Begun] = {}
         """The moves, by moved process and writing thread."""
-        self._readings = Readings()
+        self._readings = Readings[bytes]()
         self.answers: Mapping[int, Callable[[Request, ControlPlace], Awaitable[bytes]]] = {
             Op.LOOKUP: self._look_up, Op.GETATTR: self._stat, Op.SETATTR: self._stat,
             Op.READ: self._read, Op.WRITE: self._write, Op.READDIRPLUS: _list,

@@ -15,7 +15,7 @@ from pathlib import Path
 from ssi.node.base import fuse
 from ssi.node.base.caller import MAX_PID
 from ssi.node.base.fuse import Attributes, Entry, Op, Request
-from ssi.node.base.fusechannel import Channel, answer_by
+from ssi.node.base.fusechannel import Channel, Readings, answer_by
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import HZ
 from ssi.node.cluster.cluster import Cluster
@@ -46,7 +46,6 @@ from ssi.node.services.procfs.inodes import (
     system_node,
     system_of,
 )
-from ssi.node.services.procfs.readings import Readings
 from ssi.node.services.procfs.rows import Row, boot_time
 from ssi.node.services.procfs.system import System
 from ssi.node.services.procfs.table import Table
@@ -92,7 +91,7 @@ class Tree:
         self._channel = channel
         self._restarted = channel.restarted
         """Whether the kernel may have cached an earlier ssid's answers."""
-        self._readings = Readings()
+        self._readings = Readings[bytes]()
         self._sizes: dict[Place, int] = {}
         """The sizes of the files of TABLE that the kernel may have cached."""
         self._modes: dict[str, int] = {}

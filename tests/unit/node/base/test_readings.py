@@ -11,7 +11,7 @@ import time
 import pytest
 
 from ssi.node.base.fuse import Op, Request
-from ssi.node.services.procfs.readings import Readings
+from ssi.node.base.fusechannel import Readings
 
 
 def reading(reader: int, offset: int, size: int) -> Request:
