@@ -10,8 +10,10 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
+from ssi.node.cluster.ics.ics import Ics
+from ssi.node.cluster.rpc import Rpc
 from ssi.node.objects.ipc.requests import Kind
-from ssi.node.objects.ipc.tables import Sysvipc
+from ssi.node.objects.ipc.tables import read_table
 
 MOST = 64
 """Processes whose answers are remembered."""
@@ -39,14 +41,15 @@ _SHM_INFO = struct.Struct("=i4x5Q")
 class Indexes:
     """The indexes of the objects of all nodes."""
 
-    def __init__(self, tables: Sysvipc) -> None:
-        self._tables = tables
+    def __init__(self, rpc: Rpc, ics: Ics) -> None:
+        self._rpc = rpc
+        self._ics = ics
         self._known: dict[tuple[int, Kind], list[int]] = {}
         """Identifiers, by the process that has asked and the kind."""
 
     async def count(self, kind: Kind, pid: int) -> tuple[int, bytes]:
         """Return the highest index and the output of MSG_INFO, SEM_INFO or SHM_INFO."""
-        text = (await self._tables.read(TABLES[kind])).decode()
+        text = (await read_table(self._ics, self._rpc.others, TABLES[kind])).decode()
         rows = sorted(
             ([int(field) for field in row.split()] for row in text.splitlines()[1:]),
             key=lambda row: row[IDENTIFIER],

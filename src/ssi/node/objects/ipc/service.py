@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
@@ -15,7 +13,6 @@ from ssi.node.objects.ipc.indexes import Indexes
 from ssi.node.objects.ipc.objects import Objects
 from ssi.node.objects.ipc.routes import Routes
 from ssi.node.objects.ipc.segments import Segments
-from ssi.node.objects.ipc.tables import Sysvipc
 from ssi.node.objects.ipc.undoers import Undoers
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.heirs import Heirs
@@ -41,17 +38,15 @@ class Ipc:
         self._undoers = Undoers(porter, rpc, ics)
         objects = Objects(homes, porter, self._segments, heirs, self._undoers, ics)
         taking.makers.append(objects.take)
-        indexes = Indexes(Sysvipc(lambda: homes.others, ics))
-        calls = Calls(homes, porter, objects, self._segments, indexes, rpc, listener)
+        calls = Calls(homes, porter, objects, self._segments, Indexes(rpc, ics), rpc, listener)
         calls.serve(foreign.judges)
 
     async def run(self) -> None:
         """Take part, once the root is mounted, until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            await self._porter.follow_objects(self._on_change)
-            self._porter.end_routes(Kind.IPC)
-            self._undoers.take_over()
-            group.create_task(self._segments.run())
+        await self._porter.follow_objects(self._on_change)
+        self._porter.end_routes(Kind.IPC)
+        self._undoers.take_over()
+        await self._segments.run()
 
     def _on_change(self, _: State, now: State) -> None:
         self._routes.update(now.objects)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError, SsiError
@@ -65,21 +65,15 @@ def _unite(same: list[list[str]]) -> str:
     return " ".join(f"{field:>{width}}" for field, width in zip(fields, WIDTHS, strict=True))
 
 
-class Sysvipc:
-    """The three files."""
+async def read_table(ics: Ics, others: Iterable[int], name: str) -> bytes:
+    """Return the current content of a table, with the rows of this node and of `others`."""
 
-    def __init__(self, others: Callable[[], Iterable[int]], ics: Ics) -> None:
-        self._others = others
-        self._ics = ics
-
-    async def read(self, name: str) -> bytes:
-        """Return the current content of a table."""
-        asked = await asyncio.gather(*(self._ask(node, name) for node in sorted(self._others())))
-        return merge(name, [Path("/proc", name).read_text(), *asked]).encode()
-
-    async def _ask(self, node: int, name: str) -> str:
+    async def ask(node: int) -> str:
         try:
-            return await self._ics.ask(node, ReadTable(name), timeout_s=SILENT_S)
+            return await ics.ask(node, ReadTable(name), timeout_s=SILENT_S)
         except SsiError as error:
             logger.warning("node%d does not tell its IPC objects: %s", node, error)
             return ""
+
+    asked = await asyncio.gather(*map(ask, sorted(others)))
+    return merge(name, [Path("/proc", name).read_text(), *asked]).encode()

@@ -15,7 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
-from ssi.node.objects.ipc.tables import TABLES, Sysvipc
+from ssi.node.objects.ipc.tables import TABLES, read_table
 from ssi.node.services.procfs.inodes import SYSTEM
 from ssi.node.services.procfs.table import Table
 
@@ -143,7 +143,6 @@ class System:
 
     def __init__(self, table: Table, ics: Ics) -> None:
         self._table = table
-        self._sysvipc = Sysvipc(lambda: table.others, ics)
         self._ics = ics
         self._known: dict[int, Mapping[str, str]] = {}
         self._made = 0.0
@@ -153,7 +152,7 @@ class System:
     async def read(self, name: str) -> bytes:
         """Return a file's content of now or of a moment ago."""
         if name in TABLES:
-            return await self._sysvipc.read(name)
+            return await read_table(self._ics, self._table.others, name)
         async with self._lock:
             if time.monotonic() - self._made > FRESH_S:
                 self._content = await self._make()
