@@ -81,7 +81,7 @@ class Heirs:
         ics: Ics,
     ) -> None:  # fmt: skip
         self._kind = kind
-        self._snapshots = snapshots
+        self.snapshots = snapshots
         self._porter = porter
         self._cluster = cluster
         self._rpc = rpc
@@ -106,18 +106,18 @@ class Heirs:
         await self._cluster.wait_known()
         await self._cluster.changes.wait_for(lambda: self._is_over(request.dead))
         await self._porter.settle()
-        known = self._snapshots.list_of(request.dead.owner)
+        known = self.snapshots.list_of(request.dead.owner)
         found = [(one.object, one.version) for one in known if one.object > request.after]
         return found[:MAX_LISTED]
 
     async def _answer_fetch(self, request: FetchSnapshot, _: Call) -> Piece | None:
-        one = self._snapshots.find(request.number)
+        one = self.snapshots.find(request.number)
         if one is None or one.version != request.version:
             return None
         return Piece(one.owner, len(one.data), one.data[request.offset : request.offset + PIECE])
 
     async def _answer_gone(self, request: ForgetSnapshot, _: Call) -> None:
-        self._snapshots.forget(request.number)
+        self.snapshots.forget(request.number)
 
     # -- taking objects over ---------------------------------------------------------------------
 
@@ -174,6 +174,6 @@ class Heirs:
 
     async def forget(self, number: int) -> None:
         """Make all nodes forget an object, so that no heir recreates it if this node dies."""
-        self._snapshots.forget(number)
-        if self._snapshots.take_copied(number):
+        self.snapshots.forget(number)
+        if self.snapshots.take_copied(number):
             await self._rpc.ask_all(self._rpc.others, self._forget_request(number))

@@ -237,7 +237,7 @@ class Porter:
 
         A call with the same owner, kind and number gets the same answer.
         """
-        call = dataclasses.replace(call, type=Type.CALL, owner=owner, id=number)
+        call = dataclasses.replace(call, owner=owner, id=number)
         return await self._ask(call, fds)
 
     async def do_for(self, owner: int, call: Frame, fds: Sequence[int] = ()) -> Frame:
@@ -257,9 +257,7 @@ class Porter:
         """Perform a call on a foreign object; a `number` lets the caller cancel the call."""
         flags = call.flags | Flag.THERE
         number = number or self._next()
-        return await self._ask(
-            dataclasses.replace(call, type=Type.CALL, owner=owner, id=number, flags=flags)
-        )
+        return await self._ask(dataclasses.replace(call, owner=owner, id=number, flags=flags))
 
     def cancel_there(self, owner: int, kind: Kind, number: int) -> None:
         """Cancel a call that is pending on another node."""

@@ -28,7 +28,6 @@ from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.heirs import Heirs
 from ssi.node.porter.opened import Opened, RequestNumber
 from ssi.node.porter.porter import LOST, Porter
-from ssi.node.porter.snapshots import Snapshots
 
 logger = logging.getLogger(__name__)
 
@@ -60,12 +59,9 @@ class ReadQueueFile(Request[QueueFile | None], kind="queue-look"):
 class Own:
     """This node's queues that other nodes use."""
 
-    def __init__(
-        self, homes: Homes, porter: Porter, snapshots: Snapshots, heirs: Heirs, ics: Ics
-    ) -> None:
+    def __init__(self, homes: Homes, porter: Porter, heirs: Heirs, ics: Ics) -> None:
         self._homes = homes
         self._porter = porter
-        self._snapshots = snapshots
         self._heirs = heirs
         self._witness: Home | None = None
         self._alive: set[int] = set()
@@ -186,7 +182,7 @@ class Own:
         self._tasks.spawn(self._send_all())
 
     async def _send_all(self) -> None:
-        for number in self._snapshots.list_copied():
+        for number in self._heirs.snapshots.list_copied():
             answer = await self._take_snapshot(number, is_inode=False)
             if answer.result == -errno.ENOENT:
                 # Only a killed porter knew the queue. An heir would bring old messages back.

@@ -33,9 +33,8 @@ class Queues:
         self._launcher = launcher
         self._porter = porter
         self._homes = Homes(cluster)
-        snapshots = Snapshots(Kind.QUEUE)
-        heirs = Heirs(Kind.QUEUE, snapshots, porter, cluster, rpc, ics)
-        self._own = Own(self._homes, porter, snapshots, heirs, ics)
+        heirs = Heirs(Kind.QUEUE, Snapshots(Kind.QUEUE), porter, cluster, rpc, ics)
+        self._own = Own(self._homes, porter, heirs, ics)
         taking.makers.append(self._own.take)
         self._ends = Ends(self._homes, self._own, porter, rpc)
         self._tree = Tree(self._homes, self._ends, rpc)

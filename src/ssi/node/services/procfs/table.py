@@ -7,7 +7,7 @@ import asyncio
 import dataclasses
 import logging
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection
 
 from ssi.common.errors import SsiError
 from ssi.node.base.processes import HZ
@@ -60,13 +60,9 @@ class Table:
                 return node, row
         return None
 
-    def __iter__(self) -> Iterator[int]:
-        """Yield the PID of each foreign process once."""
-        seen: set[int] = set()
-        for node in self.others & self._known.keys():
-            rows = self._known[node].rows.keys()
-            yield from rows - seen
-            seen |= rows
+    def list_pids(self) -> set[int]:
+        """Return the PIDs of all foreign processes."""
+        return {pid for node in self.others & self._known.keys() for pid in self._known[node].rows}
 
     def shift_of(self, node: int) -> int:
         """Return by how many ticks `node` was booted after this one; negative for before."""

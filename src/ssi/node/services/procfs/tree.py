@@ -297,7 +297,7 @@ class Tree:
         arriving = self._locator.arriving
         hidden = set(self._locator.hidden).difference(arriving)
         here = {int(name) for name in names if name.isdigit()} - hidden
-        for pid in sorted(here if local else here.union(self._table)):
+        for pid in sorted(here if local else here | self._table.list_pids()):
             if PIDS + pid < offset:
                 continue
             if pid in here:
