@@ -4,19 +4,19 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 import shutil
 from pathlib import Path
 
+from ssi.host.build.command import Command, run
 from ssi.host.build.compiled import PRELOADED
-from ssi.host.build.digest import digest_files
-from ssi.host.build.inside import run_inside, unpacked
+from ssi.host.build.digest import digest_file, digest_files
 from ssi.host.build.kernel import kernel_artifact
 from ssi.host.build.native import compile_program
 from ssi.host.build.options import BuildOptions, Report
-from ssi.host.build.overlay import COMMON_TREE, list_software
-from ssi.host.build.plan import Artifact, ensure, explain_stale
+from ssi.host.build.overlay import COMMON_TREE, OURS, list_software
+from ssi.host.build.plan import Artifact, ensure, explain_stale, remove
 from ssi.host.build.root import root_artifact, software_artifact
-from ssi.host.build.shipped import shipped_artifact
 from ssi.host.build.userland import find_mode, userland_artifact
 from ssi.host.paths import SHIPPED, TOP, cache_dir
 
@@ -69,24 +69,43 @@ def find_artifacts(suite: str = "trixie") -> Artifacts:
     )
 
 
+def _shipped_artifact(name: str, file: str) -> Artifact:
+    """Return the copy of a file that a package brings along, so that its user needs no compiler."""
+    source = SHIPPED / Path(file).name
+
+    def build(work: Path, _: Report) -> Path:
+        return Path(shutil.copy(source, work))
+
+    return Artifact(name, file, {"the package's file": digest_file(source)}, build)
+
+
 def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
+    """Return the ramdisk, which is packed in the userland, by that userland's Python and loader."""
     maker = COMMON_TREE / "usr/sbin/cluster_mkinitrd"
     files = [maker, *list_software()]
     sources = [path for library in PRELOADED for path in library.sources]
 
     def build(work: Path, report: Report) -> Path:
         report.step("pack the ramdisk")
-        target = work / "ramdisk.zst"
-        with unpacked(userland.path, work / "root") as root:
-            ours = root / "usr/lib/ssi"
+        root, target = work / "root", work / "ramdisk.zst"
+        remove(root)
+        root.mkdir()
+        try:
+            # Only root may make devices, so a plain file replaces the one needed device, /dev/null.
+            run(Command(["tar", "-xf", userland.path, "-C", root, "--exclude=./dev/*"]))
+            (root / "dev/null").touch()
             for path in files:
-                copy = ours / path.relative_to(TOP)
+                copy = root / OURS / path.relative_to(TOP)
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(path, copy, follow_symlinks=False)
             for library in PRELOADED:
                 compile_program(library.sources, root / library.name, library.flags)
-            said = run_inside(root, f"/usr/lib/ssi/{maker.relative_to(TOP)}", "/ramdisk.zst")
+            user = ["--user", "--map-root-user"] if os.getuid() else []
+            program = f"/{OURS}/{maker.relative_to(TOP)}"
+            said = run(Command(["unshare", *user, f"--root={root}", program, "/ramdisk.zst"]))
             (root / "ramdisk.zst").replace(target)
+        finally:
+            remove(root)
         report.note(f"the ramdisk has {said.partition(': ')[2].strip()}")
         return target
 
@@ -98,15 +117,15 @@ def _plan_software(options: BuildOptions, userland: Artifact) -> tuple[Artifact,
     """Return the ramdisk and the root's own files; a package ships both for the default root."""
     if SHIPPED.exists() and not options.recipe and options.suite == BuildOptions().suite:
         return (
-            shipped_artifact("ramdisk", f"ramdisk/{options.suite}/ramdisk.zst"),
-            shipped_artifact("software", f"root/{options.suite}/software.tar"),
+            _shipped_artifact("ramdisk", f"ramdisk/{options.suite}/ramdisk.zst"),
+            _shipped_artifact("software", f"root/{options.suite}/software.tar"),
         )
     return _ramdisk_artifact(options, userland), software_artifact(options)
 
 
 def _plan(options: BuildOptions) -> dict[str, Artifact]:
     is_shipped = SHIPPED.exists() and not options.source
-    kernel = shipped_artifact("kernel", "kernel/linux") if is_shipped else kernel_artifact(options)
+    kernel = _shipped_artifact("kernel", "kernel/linux") if is_shipped else kernel_artifact(options)
     userland = userland_artifact(options)
     ramdisk, software = _plan_software(options, userland)
     root = root_artifact(options, kernel, ramdisk, userland, software)
