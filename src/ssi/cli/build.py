@@ -15,10 +15,10 @@ from ssi.cli.progress import render_time, reporting
 from ssi.cli.table import print_table
 from ssi.common.errors import UsageError
 from ssi.common.textfile import read_text
-from ssi.host.build.artifacts import MADE, BuildOptions, BuildStatus, build, list_status
+from ssi.host.build.artifacts import MADE, BuildStatus, build, list_status
 from ssi.host.build.dkms import dkms_artifact
 from ssi.host.build.machinekernel import headers_of, machine_kernel_artifact
-from ssi.host.build.options import Report
+from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import ensure, explain_stale
 
 SHOWN = {
@@ -48,14 +48,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--status", action="store_true",
                         help="only show which images are stale, and why")  # fmt: skip
     add_json(parser)
-
-
-def _options(args: argparse.Namespace) -> BuildOptions:
-    packages = args.include.replace(",", " ").split()
-    return BuildOptions(
-        source=args.source, suite=args.suite, include=tuple(packages), recipe=args.recipe,
-        force=args.force,
-    )  # fmt: skip
 
 
 @contextlib.contextmanager
@@ -97,7 +89,8 @@ def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
 
 
 def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
-    options = _options(args)
+    packages = tuple(args.include.replace(",", " ").split())
+    options = BuildOptions(args.source, args.suite, packages, args.recipe, args.force)
     if not args.status:
         build_with_progress(args.what, options)
     return [one for one in list_status(options) if one.name.split()[0] in SHOWN[args.what]]

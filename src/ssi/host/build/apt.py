@@ -120,15 +120,12 @@ def parse_deb822(text: str) -> list[Source]:
         enabled = fields.get("enabled", "yes").lower() not in {"no", "false", "0", "off", "disable"}
         if not enabled or "deb" not in fields.get("types", "").split():
             continue
-        key = fields.get("signed-by", "")
-        inline = "BEGIN PGP" in key
-        if inline:
-            del fields["signed-by"]
+        is_inline = "BEGIN PGP" in fields.get("signed-by", "")
+        key = _unfold_key(fields.pop("signed-by")) if is_inline else ""
         uris, suites, components = (
             tuple(fields.get(name, "").split()) for name in ("uris", "suites", "components")
         )
-        written = _unfold_key(key) if inline else ""
-        sources.append(Source(uris, suites, components, _keep_options(fields), written))
+        sources.append(Source(uris, suites, components, _keep_options(fields), key))
     return sources
 
 
@@ -221,7 +218,7 @@ class Apt:
         self._mirror = mirror
         self._conf = directory / "apt.conf"
 
-    def _write(self, suites: Sequence[str]) -> None:
+    def _update(self, suites: Sequence[str]) -> None:
         for name in ("lists/partial", "cache/archives/partial", "state", "log"):
             (self._directory / name).mkdir(parents=True, exist_ok=True)
         (self._directory / "status").touch()
@@ -232,6 +229,7 @@ class Apt:
         self._conf.write_text(options)
         lines = [self._mirror.line(suite, key_file) for suite in suites]
         (self._directory / "sources.list").write_text("\n".join(lines) + "\n")
+        self._run("apt-get", "-o", "APT::Update::Error-Mode=any", "update")
 
     def _run(self, program: str, *words: str, cwd: Path | None = None) -> str:
         return run(Command([program, "-q", "-c", self._conf, *words], cwd=cwd))
@@ -249,10 +247,6 @@ class Apt:
                 ) from error
             report.note(f"the mirror has no {', '.join(set(suites) - set(there))}")
             self._update(there)
-
-    def _update(self, suites: Sequence[str]) -> None:
-        self._write(suites)
-        self._run("apt-get", "-o", "APT::Update::Error-Mode=any", "update")
 
     def _has(self, suite: str) -> bool:
         try:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import platform
 import shutil
 import subprocess
@@ -33,7 +32,15 @@ def program(name: str) -> Path:
     if paths.SHIPPED.exists():
         return paths.SHIPPED / name
     source = paths.NATIVE / name / f"{name}.c"
-    target = _target(source)
+    try:
+        contents = digest_file(source)
+    except OSError as error:
+        raise BuildError(
+            f"{source}: {error.strerror}", hint="the checkout is incomplete: git checkout native"
+        ) from error
+    # The machine too: a home directory may be shared by machines of several kinds.
+    key = digest_text(" ".join((*FLAGS, platform.machine(), contents)))
+    target = paths.cache_dir() / "native" / f"{name}-{key[:16]}"
     if not target.exists():
         _compile(source, target)
     return target
@@ -52,22 +59,15 @@ def compile_program(
     sources: Path | Sequence[Path], output: Path, flags: Sequence[str] = (), *, compiler: str = "cc"
 ) -> None:
     """Compile and link one source file or several, or raise BuildError."""
+    hint = "apt-get install gcc libc6-dev"
     if not shutil.which("cc"):
-        raise BuildError("no C compiler (cc)", hint="apt-get install gcc libc6-dev")
+        raise BuildError("no C compiler (cc)", hint=hint)
     files = [sources] if isinstance(sources, Path) else sources
-    _run([compiler, *FLAGS, *flags, *map(os.fspath, files), "-o", os.fspath(output)], files[0])
-
-
-def _target(source: Path) -> Path:
-    try:
-        contents = digest_file(source)
-    except OSError as error:
-        raise BuildError(
-            f"{source}: {error.strerror}", hint="the checkout is incomplete: git checkout native"
-        ) from error
-    # The machine too: a home directory may be shared by machines of several kinds.
-    key = digest_text(" ".join((*FLAGS, platform.machine(), contents)))
-    return paths.cache_dir() / "native" / f"{source.stem}-{key[:16]}"
+    argv = [compiler, *FLAGS, *flags, *map(str, files), "-o", str(output)]
+    done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode:
+        lines = [line for line in done.stderr.splitlines() if "error:" in line] or ["cc failed"]
+        raise BuildError(f"{files[0].name} does not compile: {lines[0]}", hint=hint)
 
 
 def _compile(source: Path, target: Path) -> None:
@@ -80,12 +80,3 @@ def _compile(source: Path, target: Path) -> None:
             output.replace(target)
     except OSError as error:
         raise BuildError(f"{target.parent}: {error.strerror}") from error
-
-
-def _run(argv: list[str], source: Path) -> None:
-    done = subprocess.run(argv, capture_output=True, text=True, errors="replace", check=False)
-    if done.returncode:
-        lines = [line for line in done.stderr.splitlines() if "error:" in line] or ["cc failed"]
-        raise BuildError(
-            f"{source.name} does not compile: {lines[0]}", hint="apt-get install gcc libc6-dev"
-        )
