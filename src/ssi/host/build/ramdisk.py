@@ -17,13 +17,15 @@ import subprocess
 import sys
 import tempfile
 import tomllib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from importlib.util import cache_from_source
 from pathlib import Path
 
 import zstandard
 
+from ssi.common import wire
+from ssi.common.calling import call
 from ssi.common.errors import BuildError, UsageError
 from ssi.common.textfile import read_text
 from ssi.host.build import cpio
@@ -71,7 +73,7 @@ class Manifest:
     programs: tuple[str, ...]
     libraries: tuple[str, ...]
     directories: tuple[str, ...]
-    links: tuple[tuple[str, str], ...]
+    links: Mapping[str, str]
     modules: tuple[str, ...]
     without: frozenset[str]
     optional: tuple[str, ...] = ()
@@ -80,16 +82,10 @@ class Manifest:
     def from_toml(cls, text: str) -> Manifest:
         """Read manifest.toml."""
         table = tomllib.loads(text)
-        python = table.pop("python")
-        known = {"busybox", "programs", "optional", "libraries", "directories", "links"}
-        if unknown := (table.keys() - known) | (python.keys() - {"modules", "without"}):
+        table.update(table.pop("python"))
+        if unknown := table.keys() - {field.name for field in dataclasses.fields(cls)}:
             raise UsageError(f"manifest.toml: unknown key {min(unknown)}")
-        return cls(
-            table["busybox"], tuple(table["programs"]), tuple(table["libraries"]),
-            tuple(table["directories"]), tuple(table["links"].items()),
-            tuple(python["modules"]), frozenset(python["without"]),
-            tuple(table.get("optional", ())),
-        )  # fmt: skip
+        return wire.load(cls, table)
 
 
 def check_kernel_version(text: str) -> str:
@@ -166,7 +162,7 @@ class RamdiskBuilder:
         busybox = find_program(self._manifest.busybox)
         self._add_elf(busybox, "/usr/bin/busybox")
         taken = {Path(name).name for name in self._manifest.programs}
-        for applet in _run(busybox, "--list-full").split():
+        for applet in call(str(busybox), "--list-full").split():
             # "linuxrc" is what the kernel runs on an old kind of ramdisk.
             if "/" in applet and Path(applet).name not in taken:
                 self._add(cpio.make_link(f"/{applet}", "/usr/bin/busybox"))
@@ -190,10 +186,10 @@ class RamdiskBuilder:
         """Return the files of all modules that the node's programs import."""
         ours = (path.relative_to(SOURCES.parent).with_suffix("") for path in own_sources())
         names = [".".join(path.parts).removesuffix(".__init__") for path in ours]
-        return [Path(path) for path in _run(
-            sys.executable, "-ISB", "-Wignore", "-Xfrozen_modules=off", "-c", IMPORT,
-            SOURCES.parent, ",".join(self._manifest.without), *self._manifest.modules, *names,
-        ).split()]  # fmt: skip
+        python = sys.executable, "-ISB", "-Wignore", "-Xfrozen_modules=off", "-c", IMPORT
+        without = ",".join(self._manifest.without)
+        files = call(*python, str(SOURCES.parent), without, *self._manifest.modules, *names)
+        return [Path(path) for path in files.split()]
 
     def _add_bytecode(self, source: Path, shown: str, target: str) -> None:
         with tempfile.NamedTemporaryFile() as file:
@@ -219,20 +215,13 @@ class RamdiskBuilder:
             self._add_elf(path)
 
     def _add_frame(self) -> None:
-        for path, goal in self._manifest.links:
+        for path, goal in self._manifest.links.items():
             self._add(cpio.make_link(path, goal))
         for path in self._manifest.directories:
             self._add(cpio.make_directory(path, 0o1777 if path == "/tmp" else 0o755))
         # The kernel opens /dev/console before any program can create the device.
         self._add(cpio.make_character_device("/dev/console", 5, 1))
         self._add(cpio.make_character_device("/dev/null", 1, 3, 0o666))
-
-
-def _run(*argv: str | Path) -> str:
-    done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise BuildError(f"{argv[0]} failed: {done.stderr.strip()}")
-    return done.stdout
 
 
 def find_program(name: str) -> Path:
