@@ -9,7 +9,7 @@ import stat
 import sys
 import tarfile
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from ssi.common.addresses import NAME_SERVER, node_address, node_name
@@ -58,13 +58,6 @@ def list_software() -> list[Path]:
     return sorted([*builder, *own_sources(), ssi / "api.py", *list_files(IMAGE / "ramdisk")])
 
 
-def _member(name: str, mode: int, size: int = 0) -> tarfile.TarInfo:
-    member = tarfile.TarInfo(f"./{name}")
-    member.mode, member.size = mode, size
-    member.uname = member.gname = "root"
-    return member
-
-
 def _directories(names: Iterable[str]) -> list[str]:
     """Return the directories of ours that no package makes, parents first."""
     ours = {
@@ -75,22 +68,23 @@ def _directories(names: Iterable[str]) -> list[str]:
     return sorted({*ours, *compiled.DIRECTORIES})
 
 
-def _add_link(tar: tarfile.TarFile, name: str, goal: str) -> None:
-    member = _member(name, 0o777)
-    member.type, member.linkname = tarfile.SYMTYPE, goal
-    tar.addfile(member)
+def _add(
+    tar: tarfile.TarFile, name: str, kind: bytes, mode: int, data: bytes = b"", goal: str = ""
+) -> None:
+    member = tarfile.TarInfo(f"./{name}")
+    member.type, member.mode, member.size, member.linkname = kind, mode, len(data), goal
+    member.uname = member.gname = "root"
+    tar.addfile(member, io.BytesIO(data))
 
 
-def _add(tar: tarfile.TarFile, name: str, path: Path) -> None:
+def _add_copy(tar: tarfile.TarFile, name: str, path: Path) -> None:
     if path.is_symlink():
-        _add_link(tar, name, os.fspath(path.readlink()))
+        _add(tar, name, tarfile.SYMTYPE, 0o777, goal=os.fspath(path.readlink()))
         return
-    status = path.stat()
-    with path.open("rb") as file:
-        mode = 0o755 if status.st_mode & stat.S_IXUSR else 0o644
-        if name in compiled.SET_USER_ID:
-            mode |= stat.S_ISUID
-        tar.addfile(_member(name, mode, status.st_size), file)
+    mode = 0o755 if path.stat().st_mode & stat.S_IXUSR else 0o644
+    if name in compiled.SET_USER_ID:
+        mode |= stat.S_ISUID
+    _add(tar, name, tarfile.REGTYPE, mode, path.read_bytes())
 
 
 def _make_pages(directory: Path) -> dict[str, Path]:
@@ -108,19 +102,13 @@ def write_overlay(recipe: Recipe, target: Path) -> None:
         tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar,
     ):
         files |= _make_pages(Path(directory) / "pages")
-        _write_files(tar, {**compiled.compile_products(Path(directory)), **files})
-        for name, text in generated_files().items():
-            data = text.encode()
-            tar.addfile(_member(name, 0o644, len(data)), io.BytesIO(data))
+        files = compiled.compile_products(Path(directory)) | files
+        generated = generated_files()
+        for name in _directories(files):
+            _add(tar, name, tarfile.DIRTYPE, 0o755)
+        for name in sorted(files.keys() - generated.keys()):
+            _add_copy(tar, name, files[name])
+        for name, text in generated.items():
+            _add(tar, name, tarfile.REGTYPE, 0o644, text.encode())
         for name, goal in compiled.LINKS.items():
-            _add_link(tar, name, goal)
-
-
-def _write_files(tar: tarfile.TarFile, files: Mapping[str, Path]) -> None:
-    for name in _directories(files):
-        member = _member(name, 0o755)
-        member.type = tarfile.DIRTYPE
-        tar.addfile(member)
-    for name, path in sorted(files.items()):
-        if name not in generated_files():
-            _add(tar, name, path)
+            _add(tar, name, tarfile.SYMTYPE, 0o777, goal=goal)
