@@ -106,11 +106,6 @@ async def _run(wishes: Installation, directory: Path, log: Path, outcome: Outcom
     return ""
 
 
-def _read_tail(log: Path) -> str:
-    lines = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
-    return "".join(f"\n  {line.rstrip()}" for line in lines)
-
-
 def install(wishes: Installation, log: Path, hear: Callable[[str], None]) -> None:
     """Fill or renew `wishes.disk`; a BuildError has the end of the console's output.
 
@@ -119,19 +114,20 @@ def install(wishes: Installation, log: Path, hear: Callable[[str], None]) -> Non
     # In a short path: the sockets' names have 107 bytes.
     base = tempfile.gettempdir()
     fits = is_plain(base) and len(base) < SHORT
-    directory = Path(tempfile.mkdtemp(prefix="ssi-install-", dir=base if fits else "/tmp"))
     outcome = Outcome(hear)
-    try:
-        trouble = asyncio.run(_run(wishes, directory, log, outcome))
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
+    with tempfile.TemporaryDirectory(
+        prefix="ssi-install-", dir=base if fits else "/tmp", ignore_cleanup_errors=True
+    ) as directory:
+        trouble = asyncio.run(_run(wishes, Path(directory), log, outcome))
     if outcome.done:
         return
     if shutil.disk_usage(wishes.disk.parent).free < 1 << 20:
         raise full_disk(wishes.disk.parent)
     trouble = outcome.trouble or trouble or "the installer ended without a word"
     what = "installed" if wishes.userland else "renewed"
+    lines = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
+    tail = "".join(f"\n  {line.rstrip()}" for line in lines)
     raise BuildError(
-        f"the root could not be {what}: {trouble}{_read_tail(log)}",
+        f"the root could not be {what}: {trouble}{tail}",
         hint=f"the installer's console is in {log}",
     )
