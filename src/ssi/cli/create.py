@@ -51,7 +51,8 @@ def read_options(args: argparse.Namespace) -> InstallOptions:
 @contextlib.contextmanager
 def administering() -> Iterator[None]:
     """Run a verb that needs root and root's programs; explain a failed system call."""
-    system.require_root()
+    if os.getuid():
+        raise SsiError("only root may do that", hint="use sudo")
     os.environ["PATH"] = system_path()
     os.umask(0o022)
     try:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import ipaddress
 import json
-import os
 import platform
 import re
 import urllib.parse
@@ -23,12 +22,6 @@ PACKAGES = (
     "iproute2", "ipxe", "mdadm", "nftables", "procps", "python3-urwid", "sbd", "wireguard-tools",
 )  # fmt: skip
 BMC_PORTS = {"ipmi": 623, "redfish": 443}
-
-
-def require_root() -> None:
-    """Raise SsiError for a normal user."""
-    if os.getuid():
-        raise SsiError("only root may do that", hint="use sudo")
 
 
 def prepare(report: Report) -> None:
