@@ -7,6 +7,7 @@ import ctypes
 import dataclasses
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from ssi.node.cluster.quorum import Connection
@@ -86,7 +87,7 @@ class Group(Connection):
         """Connect to corosync, or raise CorosyncError: while it starts, try again."""
         self._on_message = on_message
         self._on_change = on_change
-        self._pending: deque[Change | tuple[int, bytes]] = deque()
+        self._pending: deque[Callable[[], None]] = deque()
         # A reference stays here, or the C library would call freed memory.
         self._callbacks = _Callbacks(_DELIVER(self._deliver), _CHANGE(self._change))
         super().__init__("cpg", 4, ctypes.byref(self._callbacks))
@@ -101,10 +102,12 @@ class Group(Connection):
     def _deliver(
         self, _: int, __: object, node: int, ___: int, message: int | None, length: int
     ) -> None:
-        self._pending.append((node, ctypes.string_at(message or 0, length)))
+        self._pending.append(
+            partial(self._on_message, node, ctypes.string_at(message or 0, length))
+        )
 
     def _change(self, _: int, __: object, *lists: Any) -> None:  # noqa: ANN401 - ctypes pointers
-        self._pending.append(_read_change(lists))
+        self._pending.append(partial(self._on_change, _read_change(lists)))
 
     def send(self, message: bytes) -> bool:
         """Send `message` to all members, us included. False: corosync is busy, try again.
@@ -118,8 +121,5 @@ class Group(Connection):
         """Deliver pending messages and changes; raise CorosyncError when corosync is gone."""
         super().dispatch()
         while self._pending:
-            what = self._pending.popleft()
-            if isinstance(what, Change):
-                self._on_change(what)
-            else:
-                self._on_message(*what)
+            deliver = self._pending.popleft()
+            deliver()
