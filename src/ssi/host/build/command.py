@@ -10,7 +10,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.errors import BuildError
@@ -68,23 +68,6 @@ def _end(process: subprocess.Popen[str]) -> None:
     process.wait()
 
 
-@contextlib.contextmanager
-def running(process: subprocess.Popen[str]) -> Iterator[subprocess.Popen[str]]:
-    """Leave only when the process group of `process` is empty, on Ctrl-C and errors too."""
-    try:
-        yield process
-    except BaseException:
-        _end(process)
-        raise
-    else:
-        process.wait()
-        if group_members(process.pid):
-            _end(process)
-    finally:
-        if process.stdout:
-            process.stdout.close()
-
-
 @dataclasses.dataclass(frozen=True, slots=True)
 class Command:
     """A tool's command line and surroundings."""
@@ -93,11 +76,6 @@ class Command:
     cwd: Path | None = None
     env: Mapping[str, str] = dataclasses.field(default_factory=dict)
     log: Path | None = None
-    stdin: Path = Path(os.devnull)
-
-    def environment(self) -> dict[str, str]:
-        """Return this process's environment with an English locale and the changes in `env`."""
-        return {**os.environ, "LC_ALL": "C.UTF-8", "PATH": system_path(), **self.env}
 
 
 def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
@@ -105,26 +83,31 @@ def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
 
     Raises BuildError with the last lines of output when the command fails.
     """
-    name = Path(command.argv[0]).name
-    if "/" not in os.fspath(command.argv[0]):
-        require_tools(os.fspath(command.argv[0]))
+    argv = [os.fspath(word) for word in command.argv]
+    if "/" not in argv[0]:
+        require_tools(argv[0])
+    environment = {**os.environ, "LC_ALL": "C.UTF-8", "PATH": system_path(), **command.env}
     lines: list[str] = []
-    with contextlib.ExitStack() as stack:
-        log = stack.enter_context(command.log.open("w")) if command.log else None
-        stdin = stack.enter_context(command.stdin.open())
-        process = stack.enter_context(running(subprocess.Popen(
-            [os.fspath(word) for word in command.argv], cwd=command.cwd, env=command.environment(),
-            stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+    with (command.log or Path(os.devnull)).open("w", errors="replace") as log:
+        process = subprocess.Popen(
+            argv, cwd=command.cwd, env=environment,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
             text=True, errors="replace", start_new_session=True,
-        )))  # fmt: skip
+        )  # fmt: skip
         assert process.stdout
-        for line in process.stdout:
-            lines.append(line)
-            if log:
+        try:
+            for line in process.stdout:
+                lines.append(line)
                 log.write(line)
-            hear(line.rstrip("\n"))
+                hear(line.rstrip("\n"))
+            process.wait()
+        finally:
+            # Leave only when the process group is empty, on Ctrl-C and errors too.
+            if process.returncode is None or group_members(process.pid):
+                _end(process)
+            process.stdout.close()
     if process.returncode:
-        raise _failure(name, process.returncode, lines, command.log)
+        raise _failure(Path(argv[0]).name, process.returncode, lines, command.log)
     return "".join(lines)
 
 
