@@ -32,7 +32,9 @@ class Verdict(enum.Enum):
 
 
 @dataclasses.dataclass(slots=True)
-class _Node:
+class NodeState:
+    """What the arbiter knows of a living node."""
+
     ring: frozenset[int] = frozenset()
     admitted: bool = False
     votes: bool = False
@@ -43,12 +45,12 @@ class _Node:
 class Arbiter:
     """The state of the living nodes of one cluster."""
 
-    def __init__(self, nodes: Mapping[int, _Node] | None = None) -> None:
+    def __init__(self, nodes: Mapping[int, NodeState] | None = None) -> None:
         self._nodes = dict(nodes or {})
 
     def started(self, node: int) -> None:
         """Record that a node's kernel was started; the node has reported nothing yet."""
-        self._nodes[node] = _Node()
+        self._nodes[node] = NodeState()
 
     def died(self, node: int) -> None:
         """A node is dead beyond doubt, or has left in order."""
@@ -63,10 +65,6 @@ class Arbiter:
         """`node` reports that its ring has these members."""
         if node in self._nodes:
             self._nodes[node].ring = members
-
-    def admitted(self, node: int) -> None:
-        """`node` reports that its own warden has admitted it."""
-        self._nodes[node].admitted = True
 
     def mounted(self, node: int) -> None:
         """`node` has mounted the root and taken its vote."""
@@ -98,7 +96,7 @@ class Arbiter:
 
     def standing_orders(self, node: int) -> list[Order]:
         """Return the orders that `node` has received so far, for a restarted ssid."""
-        known = self._nodes.get(node, _Node())
+        known = self._nodes.get(node, NodeState())
         return [Order.VOTE] * known.votes + [Order.ADMIT] * known.admitted
 
     @property

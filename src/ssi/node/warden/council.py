@@ -11,7 +11,7 @@ import dataclasses
 import enum
 from collections.abc import Mapping
 
-from ssi.common.arbiter import Arbiter, Order, Verdict
+from ssi.common.arbiter import Arbiter, NodeState, Order, Verdict
 from ssi.common.half import STORAGE_NODES
 from ssi.common.machine import Bmc
 from ssi.common.nodes import NodeNumber
@@ -132,15 +132,13 @@ class Council:
 
     def convene(self) -> Arbiter:
         """Return an arbiter that knows the reports."""
-        arbiter = Arbiter()
-        for report in self.own, *self.others.values():
-            arbiter.started(report.node)
-            arbiter.saw(report.node, report.ring)
-            if report.rank is Rank.VOTER:
-                arbiter.mounted(report.node)
-            elif report.rank is Rank.ADMITTED:
-                arbiter.admitted(report.node)
-        return arbiter
+        nodes = {
+            one.node: NodeState(
+                one.ring, admitted=one.rank is not Rank.JOINER, votes=one.rank is Rank.VOTER
+            )
+            for one in (self.own, *self.others.values())
+        }
+        return Arbiter(nodes)
 
     def find_order(self, *, mirrored: bool) -> Order | None:
         """Return this node's next order. On a shared disk, VOTE also needs the lease."""
