@@ -13,6 +13,7 @@ from ssi.common.machine import Charter
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import read_text, split_lines
 from ssi.host.paths import CHARTER
+from ssi.node.base.smallfiles import replace_file
 
 TABLE = Path("/etc/clustertab")
 HEAD = "# Node\tIP\tMAC\tBootProt (P: PXE, D: own disk)\tInitnode\tBootdevice\n"
@@ -57,10 +58,8 @@ def replace_row(node: int, row: Row | None, path: Path = TABLE) -> None:
     """Set or remove one machine's line; the other lines stay as they are."""
     lines = split_lines(read_text(path).rstrip("\n"))
     others = [line for line in lines if not (old := _parse_row(line)) or old.node != node]
-    partial = path.with_suffix(".partial")
     text = "".join(f"{line}\n" for line in (*others, row) if line is not None)
-    partial.write_text(text, errors="surrogateescape")
-    partial.rename(path)
+    replace_file(path, text.encode(errors="surrogateescape"))
 
 
 def read_charter() -> Charter:

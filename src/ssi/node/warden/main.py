@@ -17,6 +17,7 @@ from ssi.common.machine import FILE, Machine
 from ssi.node.base.hostline import wrap_line
 from ssi.node.base.processes import WARDEN_LOG
 from ssi.node.base.settings import BOOT_ID, MIRROR, OF_WARDEN, read_settings
+from ssi.node.base.smallfiles import replace_file
 from ssi.node.warden import agents, network
 from ssi.node.warden.council import Report
 from ssi.node.warden.lease import Lease
@@ -37,9 +38,8 @@ def _publish_settings(machine: Machine, line: str) -> None:
         "console": "tty1" if console == "tty0" else console, "half": machine.half,
         "root": disk.root if disk else MIRROR, "token_ms": machine.charter.token_ms,
     }  # fmt: skip
-    partial = OF_WARDEN.with_suffix(".partial")
-    partial.write_text(" ".join(f"ssi.{key}={value}" for key, value in settings.items()))
-    partial.rename(OF_WARDEN)
+    parameters = " ".join(f"ssi.{key}={value}" for key, value in settings.items())
+    replace_file(OF_WARDEN, parameters.encode())
 
 
 def _is_alone(machine: Machine) -> bool:
