@@ -7,6 +7,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Collection, Coroutine
+from functools import partial
 
 from ssi.common import wire
 from ssi.common.arbiter import Arbiter, Verdict
@@ -59,9 +60,13 @@ class Fencing:
             await self._changes.wait_for(lambda: not self._arbiter.has_locks(victim))
             requester.virtual.fence.post(Fenced(request.id))
             return
-        verdict = self._arbiter.judge(requester.number, victim)
-        if verdict is Verdict.WAIT:
-            verdict = await self._wait_for_other_side(requester.number, victim)
+        judge = partial(self._arbiter.judge, requester.number, victim)
+        verdict = judge()
+        if verdict is Verdict.WAIT:  # for the other side's reports
+            in_time = await self._changes.wait_within(
+                self._grace_s, lambda: judge() is not Verdict.WAIT
+            )
+            verdict = judge(final=not in_time)
         logger.info("node%d asks to fence node%d: %s", requester.number, victim, verdict.value)
         if verdict is Verdict.LOSE:
             await self._crash([requester.number], CUT_OFF)
@@ -69,10 +74,3 @@ class Fencing:
         if verdict is not Verdict.DEAD:
             await self._crash([victim], f"the node did not answer node{requester.number} in time")
         requester.virtual.fence.post(Fenced(request.id))
-
-    async def _wait_for_other_side(self, requester: int, victim: int) -> Verdict:
-        judge = self._arbiter.judge
-        in_time = await self._changes.wait_within(
-            self._grace_s, lambda: judge(requester, victim) is not Verdict.WAIT
-        )
-        return judge(requester, victim, final=not in_time)

@@ -28,7 +28,7 @@ WELL_S = 10.0
 DRAIN_S = 2.0
 
 _failures: dict[str, tuple[str, float]] = {}
-"""The last error of each service that has failed, and until when the error is reported."""
+"""A line about the last error of each failed service, and until when the line is reported."""
 
 
 async def auto_restart(name: str, service: Callable[[], Awaitable[object]]) -> None:
@@ -42,7 +42,8 @@ async def auto_restart(name: str, service: Callable[[], Awaitable[object]]) -> N
             if time.monotonic() - began_s > WELL_S:
                 pause_s = FIRST_PAUSE_S
             logger.exception("%s has failed, and starts again in %.0f s", name, pause_s)
-            _failures[name] = _describe(error), time.monotonic() + pause_s + WELL_S
+            line = f"{name} fails ({_describe(error)})"
+            _failures[name] = line, time.monotonic() + pause_s + WELL_S
         else:
             return
         await asyncio.sleep(pause_s)
@@ -55,18 +56,11 @@ def _describe(error: BaseException) -> str:
     return f"{type(error).__name__}: {error!s:.100}"
 
 
-def list_failures() -> list[str]:
-    """Return a line for each service that has failed and has not recovered yet."""
-    now_s = time.monotonic()
-    return [
-        f"{name} fails ({why})" for name, (why, until_s) in _failures.items() if now_s < until_s
-    ]
-
-
 async def beat(host: HostLine) -> None:
     """Report to the host that the event loop runs, and which services fail; until cancelled."""
     while True:
-        host.send(Heartbeat(list_failures()))
+        now_s = time.monotonic()
+        host.send(Heartbeat([line for line, until_s in _failures.values() if now_s < until_s]))
         await asyncio.sleep(BEAT_S)
 
 
