@@ -186,7 +186,8 @@ def _count_ids(table: Path, user: pwd.struct_passwd) -> int:
         return 0
     rows = (line.split(":") for line in table.read_text().splitlines())
     names = {user.pw_name, str(user.pw_uid)}
-    return sum(int(row[2]) for row in rows if len(row) == 3 and row[0] in names)
+    counts = (row[2].strip() for row in rows if len(row) == 3 and row[0] in names)
+    return sum(int(count) for count in counts if count.isdecimal())
 
 
 def _check_namespaces() -> Iterator[Check]:

@@ -84,6 +84,14 @@ def test_subordinate_numbers_are_counted_by_name_and_number(tmp_path: Path) -> N
     assert doctor._count_ids(table, user) == 65540
 
 
+@pytest.mark.parametrize("count", ["", "many", "²"])
+def test_a_range_without_a_number_counts_nothing(tmp_path: Path, count: str) -> None:
+    user = pwd.getpwuid(os.getuid())
+    table = tmp_path / "subuid"
+    table.write_text(f"{user.pw_name}:100000:{count}\n{user.pw_name}:7:4 \n")
+    assert doctor._count_ids(table, user) == 4
+
+
 def kill_oneself() -> int:
     signal.raise_signal(signal.SIGKILL)
     return 0
