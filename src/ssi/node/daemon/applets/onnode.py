@@ -8,6 +8,7 @@ import asyncio
 import errno
 import logging
 import os
+import re
 import secrets
 import signal
 from collections.abc import Sequence
@@ -76,7 +77,7 @@ class Onnode:
 
     async def place(self, request: Request, output: Output) -> int:
         """Start a program that a process below bash-ll executes on the node that serves it best."""
-        if len(request.argv) < 4 or not request.argv[1].isdigit():
+        if len(request.argv) < 4 or not re.fullmatch("[0-9]{1,20}", request.argv[1]):
             raise UsageError("place INODE PATH WORD...: native/lib/levelled.c calls this applet")
         inode, program = int(request.argv[1]), list(request.argv[2:])
         placement = self._leveller.place(inode, program[0], request.pid)

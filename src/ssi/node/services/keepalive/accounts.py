@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,10 +24,10 @@ class Account:
     home: str
 
 
-def _list_lines(path: Path, least: int) -> Iterator[list[str]]:
+def _list_lines(path: Path, least: int, ids: slice) -> Iterator[list[str]]:
     for line in read_text(path).split("\n"):
         fields = line.split(":")
-        if len(fields) >= least and fields[2].isdigit():
+        if len(fields) >= least and all(re.fullmatch("[0-9]{1,10}", one) for one in fields[ids]):
             yield fields
 
 
@@ -35,8 +36,8 @@ def find_account(user: str, group: str = "", root: Path = SYSROOT) -> Account:
 
     `user` and `group` may be numbers.
     """
-    groups = list(_list_lines(root / "etc/group", 4))
-    lines = _list_lines(root / "etc/passwd", 7)
+    groups = list(_list_lines(root / "etc/group", 4, ids=slice(2, 3)))
+    lines = _list_lines(root / "etc/passwd", 7, ids=slice(2, 4))
     found = next((fields for fields in lines if user in {fields[0], fields[2]}), None)
     if found is None:
         raise SsiError(f"there is no user {user!r}", hint="/etc/passwd lists the users")

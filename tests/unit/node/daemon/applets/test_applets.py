@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -182,3 +183,10 @@ def test_no_value_breaks_a_record() -> None:
 
 def test_tables_are_as_wide_as_needed() -> None:
     assert render_table(("A", "B"), [("long", 1), ("x", "")]) == "A     B\nlong  1\nx\n"
+
+
+def test_an_inode_has_only_ascii_digits(tmp_path: Path) -> None:
+    with serving(tmp_path, space=Mock()) as running:
+        status, _, error = running.ask("place", "²", "/bin/true", "true")
+    assert status == 2
+    assert "place INODE" in error

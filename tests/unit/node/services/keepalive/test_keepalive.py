@@ -521,3 +521,13 @@ def test_accounts_are_those_of_the_root(tmp_path: Path) -> None:
         find_account("nobody", root=tmp_path)
     with pytest.raises(SsiError, match="no group 'staff'"):
         find_account("web", "staff", tmp_path)
+
+
+@pytest.mark.parametrize("line", ["web:x:²:34::/:", "web:x:33:²::/:", "web:x:33:::/:"])
+def test_an_account_without_numbers_is_unknown(tmp_path: Path, line: str) -> None:
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/passwd").write_text(f"{line}\nroot:x:0:0::/:\n", encoding="utf-8")
+    (tmp_path / "etc/group").write_text("odd:x:²:root\n", encoding="utf-8")
+    with pytest.raises(SsiError, match="no user 'web'"):
+        find_account("web", root=tmp_path)
+    assert find_account("root", root=tmp_path).groups == (0,)
