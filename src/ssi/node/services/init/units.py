@@ -193,5 +193,5 @@ def _name_user(service: str) -> str:
 
 def _render_condition(value: str) -> str:
     path = value.lstrip("|!")
-    test = "!" if "!" in value else ""
-    return f"[ {test} -e {shlex.quote(path)} ] || exit 0".replace("[  ", "[ ")
+    test = "! -e" if "!" in value.removesuffix(path) else "-e"
+    return f"[ {test} {shlex.quote(path)} ] || exit 0"

@@ -51,6 +51,12 @@ def test_a_unit_becomes_a_script() -> None:
     subprocess.run(["bash", "-n"], input=script, text=True, check=True)
 
 
+@pytest.mark.parametrize("path", ["/a[  b", "/a!b"])
+def test_the_path_of_a_condition_is_kept(path: str) -> None:
+    unit = parse_unit(f"[Unit]\nConditionPathExists={path}\n[Service]\nExecStart=/bin/true\n")
+    assert f"    [ -e '{path}' ] || exit 0\n" in render_script("x", unit)
+
+
 def test_a_unit_that_starts_nothing_has_no_script() -> None:
     assert not render_script("x", parse_unit("[Unit]\nDescription=x\n[Service]\nType=oneshot\n"))
 
