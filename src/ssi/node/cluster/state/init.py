@@ -64,6 +64,11 @@ class Init:
     done: frozenset[Mark] = frozenset()
     shutdown: Shutdown | None = None
 
+    @property
+    def is_going_down(self) -> bool:
+        """Whether a shutdown has begun, and is no longer only planned."""
+        return self.shutdown is not None and self.shutdown.phase is not Phase.PLANNED
+
     def mark_for(self, entry: Entry, node: int, boot: str) -> Mark:
         """Return the mark that says `entry` has been run, on `node` in its life `boot`."""
         life = [] if entry.is_of_cluster else [boot]
@@ -122,7 +127,7 @@ class SetShutdown(Operation[Init], kind="shutdown"):
     shutdown: Shutdown | None
 
     def apply(self, now: Init, _: View) -> Init:
-        if now.shutdown and now.shutdown.phase is not Phase.PLANNED:
+        if now.is_going_down:
             return now
         return dataclasses.replace(now, shutdown=self.shutdown)
 

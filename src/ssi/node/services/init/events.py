@@ -12,7 +12,6 @@ import logging
 
 from ssi.common.errors import TimedOut
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.init import Phase
 from ssi.node.cluster.state.inittab import BEFORE
 from ssi.node.cluster.state.view import Event, EventDone, NodeState
 from ssi.node.services.init.jobs import Jobs
@@ -48,8 +47,7 @@ def _find_next(cluster: Cluster) -> Event | None:
     if not state.view.events or not state.init.level:
         return None
     ours = state.view.init_node == cluster.node
-    going = state.init.shutdown and state.init.shutdown.phase is not Phase.PLANNED
-    if not ours or going or not is_through(state, actions=BEFORE):
+    if not ours or state.init.is_going_down or not is_through(state, actions=BEFORE):
         return None
     return state.view.events[0]
 

@@ -52,7 +52,7 @@ def lineage_of(entry_id: str) -> int:
 def _in_order(state: State) -> list[Entry]:
     """Return the entries in the order in which they run, without entries of other runlevels."""
     init = state.init
-    if init.shutdown and init.shutdown.phase is not Phase.PLANNED:
+    if init.shutdown and init.is_going_down:
         stopping = init.shutdown.phase is Phase.STOPPING
         return [entry for entry in init.entries if stopping and entry.action == "shutdown"]
     first = [entry for entry in init.entries if entry.action == "sysinit"]

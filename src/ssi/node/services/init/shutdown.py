@@ -78,8 +78,7 @@ class ShutdownDriver:
             for task in following:
                 task.cancel()
         shutdown = self._shutdown
-        of_all = shutdown is not None and shutdown.phase is Phase.LEAVING
-        await self._leave(shutdown.how if shutdown and of_all else "poweroff")
+        await self._leave(shutdown.how if shutdown and self._phase is Phase.LEAVING else "poweroff")
 
     # -- following the replicated state ------------------------------------------------------------
 
@@ -155,12 +154,11 @@ class ShutdownDriver:
     async def _obey(self) -> None:
         """Carry out the host's stop request; return when this node has to leave by itself."""
         await self._asked.wait()
-        if self._phase in {None, Phase.PLANNED}:
+        if not self._cluster.state.init.is_going_down:
             shutdown = Shutdown(How.POWEROFF, time.time(), "the host", "", Phase.STOPPING)
             self._cluster.propose(SetShutdown(shutdown))
         changes = self._cluster.changes
-        begun = {Phase.STOPPING, Phase.LEAVING}
-        if not await changes.wait_within(AGREE_S, lambda: self._phase in begun):
+        if not await changes.wait_within(AGREE_S, lambda: self._cluster.state.init.is_going_down):
             logger.warning("nothing is agreed on in %.0f s: this node leaves by itself", AGREE_S)
         elif not await changes.wait_within(STOPPING_S + AGREE_S, self._leaves):
             logger.warning("the other nodes do not go on: this node leaves by itself")

@@ -7,7 +7,6 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from ssi.node.base.marks import number_lineage
-from ssi.node.cluster.state.init import Phase
 from ssi.node.cluster.state.inittab import BEFORE, WAITED
 from ssi.node.cluster.state.keepalive import Ended, Grow, Keepalive, Place
 from ssi.node.cluster.state.operation import Operation
@@ -24,9 +23,8 @@ Step = Operation[Keepalive]
 
 def is_time(state: State) -> bool:
     """Return whether registered programs may run now; otherwise keepalive stops them."""
-    shutdown = state.init.shutdown
-    going = shutdown is not None and shutdown.phase is not Phase.PLANNED
-    return bool(state.init.level) and state.init.level in LEVELS and not going
+    init = state.init
+    return bool(init.level) and init.level in LEVELS and not init.is_going_down
 
 
 def list_steps(state: State, now: float) -> tuple[Step, ...]:
