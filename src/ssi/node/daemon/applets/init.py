@@ -20,8 +20,7 @@ from ssi.node.daemon.applets.command import (
     check_root,
     command,
 )
-from ssi.node.services.init.inittab import FILE, propose_inittab, read_inittab
-from ssi.node.services.init.installed import propose_services
+from ssi.node.services.init.inittab import FILE, propose_inittab, propose_services, read_inittab
 
 LEAVE_S = 120.0
 LEFT = "the node has left"

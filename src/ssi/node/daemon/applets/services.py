@@ -14,7 +14,7 @@ from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.services import find_line
 from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
 from ssi.node.process.lineages import Choice, list_chosen
-from ssi.node.services.init.installed import propose_services
+from ssi.node.services.init.inittab import propose_services
 from ssi.node.services.init.mains import mark_mains
 from ssi.node.services.init.rc import END_S, choose_own
 from ssi.node.services.init.scripts import read_unit

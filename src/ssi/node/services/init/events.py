@@ -1,14 +1,20 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""rc.nodeup and rc.nodedown: run by the init node for each node that has come or is lost.
+"""The jobs that init runs on an event: a node that has come or is lost, and Ctrl-Alt-Del.
 
-The scripts run one after the other, in the order of the view's transitions. The init node records
-that a script has finished. If the init node dies before that, the next init node runs the script
-again: SSI_EVENT is the event's number.
+The init node runs rc.nodeup and rc.nodedown one after the other, in the order of the view's
+transitions, and records that a script has finished. If the init node dies before that, the next
+init node runs the script again: SSI_EVENT is the event's number.
+
+On Ctrl-Alt-Del the kernel sends SIGINT to busybox's init, PID 1, which sends SIGINT to ssid.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import os
+import signal
+from pathlib import Path
 
 from ssi.common.errors import TimedOut
 from ssi.node.cluster.cluster import Cluster
@@ -21,6 +27,7 @@ logger = logging.getLogger(__name__)
 
 PREFIX = "event."
 COMMIT_S = 10.0
+PID = Path("/run/ssi/ssid.pid")
 
 SCRIPT = '[ ! -x "$0" ] || exec "$0" "$1"'
 
@@ -72,3 +79,23 @@ async def _handle(cluster: Cluster, jobs: Jobs, event: Event) -> None:
 
 def _key(event: Event) -> str:
     return f"{PREFIX}{event.number}"
+
+
+async def follow_keys(cluster: Cluster, jobs: Jobs) -> None:
+    """Run the ctrlaltdel entries whenever the keys are pressed on this node, until cancelled."""
+    node, pressed = cluster.node, asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, pressed.set)
+    PID.write_text(f"{os.getpid()}\n")
+    while True:
+        await pressed.wait()
+        pressed.clear()
+        entries = [
+            entry
+            for entry in cluster.state.init.entries
+            if entry.action == "ctrlaltdel" and (entry.is_of_cluster or entry.is_for(node, node))
+        ]
+        logger.info("ctrl-alt-del: %d entries", len(entries))
+        for entry in entries:
+            key = f"ctrlaltdel.{entry.id}"
+            await jobs.run_entry(key, entry)
+            jobs.forget(key)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Reads /etc/inittab.ssi of the shared root."""
+"""Reads /etc/inittab.ssi and the installed services from the root into the replicated state."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from ssi.common.textfile import decode_text
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import CONSOLE, Inittab, parse_inittab
-from ssi.node.services.init.installed import propose_services
-from ssi.node.services.init.scripts import list_known
+from ssi.node.cluster.state.services import Service, SetInstalled
+from ssi.node.services.init.scripts import find_services, list_known, update_scripts
 from ssi.node.userland.root import SYSROOT
 
 logger = logging.getLogger(__name__)
@@ -47,6 +47,26 @@ async def read_inittab() -> Inittab:
     if len(data) > LIMIT:
         raise SsiError(f"/{FILE} is larger than {LIMIT >> 10} KiB")
     return parse_inittab(decode_text(data), known)
+
+
+def _scan(root: Path) -> tuple[Service, ...]:
+    update_scripts(root)
+    return find_services(root)
+
+
+async def propose_services(cluster: Cluster) -> None:
+    """Put the installed services into the replicated state; raises SsiError."""
+    try:
+        # In a thread: while locks are recovered, the root lets its readers wait.
+        async with asyncio.timeout(TIMEOUT_S):
+            services = await asyncio.to_thread(_scan, SYSROOT)
+    except TimeoutError as error:
+        raise SsiError("/etc/init.d: the root does not answer") from error
+    except OSError as error:
+        raise SsiError(f"{error.filename}: {error.strerror}") from error
+    if cluster.known and cluster.known.services.installed != services:
+        cluster.propose(SetInstalled(services))
+        await cluster.changes.wait()
 
 
 def propose_inittab(cluster: Cluster, inittab: Inittab) -> None:

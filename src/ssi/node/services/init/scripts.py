@@ -1,14 +1,19 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Creates the script and links for a service whose package brings only a unit of systemd."""
+"""The scripts in /etc/init.d, and the links by which update-rc.d enables them.
+
+ssid creates the script and links for a service whose package brings only a unit of systemd.
+"""
 
 from __future__ import annotations
 
 import logging
 import os
+import re
 from pathlib import Path
 
 from ssi.common.textfile import read_text
 from ssi.node.cluster.state.inittab import is_service
+from ssi.node.cluster.state.services import MAX_SERVICES, Service
 from ssi.node.services.init.units import MARK, parse_unit, render_script
 
 LEVELS = "2345"
@@ -23,6 +28,8 @@ logger = logging.getLogger(__name__)
 UNITS = ("etc/systemd/system", "usr/lib/systemd/system")
 WANTED = tuple(f"etc/systemd/system/{name}.target.wants" for name in ("multi-user", "default"))
 """Links that `deb-systemd-helper enable` and `systemctl enable` make."""
+
+_START = re.compile(r"S(\d\d)(.+)")
 
 
 def read_unit(root: Path, name: str) -> str:
@@ -53,6 +60,23 @@ def list_known(root: Path) -> set[str]:
     """Return the names of all scripts and units, enabled or not."""
     units = {path.stem for top in UNITS for path in (root / top).glob("*.service")}
     return units | {path.name for path in root.glob("etc/init.d/*")}
+
+
+def find_services(root: Path) -> tuple[Service, ...]:
+    """Return the services that are enabled in `root`, in the order in which they start."""
+    levels: dict[str, str] = {}
+    orders: dict[str, str] = {}
+    for level in LEVELS:
+        directory = root / f"etc/rc{level}.d"
+        for link in os.listdir(directory) if directory.is_dir() else ():
+            if (found := _START.fullmatch(link)) and (root / "etc/init.d" / found[2]).exists():
+                order, name = found.groups()
+                levels[name] = levels.get(name, "") + level
+                orders[name] = min(order, orders.get(name, order))
+    names = sorted(levels, key=lambda name: (orders[name], name))
+    for name in filter(lambda name: not is_service(name), names):
+        logger.warning("service %r: its name is too long, or has other characters", name)
+    return tuple(Service(name, levels[name]) for name in names if is_service(name))[:MAX_SERVICES]
 
 
 def _is_ours(script: Path) -> bool:

@@ -8,8 +8,7 @@ import asyncio
 from ssi.node.base.health import auto_restart
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.process.lineages import Lineages
-from ssi.node.services.init.ctrlaltdel import follow_keys
-from ssi.node.services.init.events import follow_events
+from ssi.node.services.init.events import follow_events, follow_keys
 from ssi.node.services.init.executor import Executor
 from ssi.node.services.init.inittab import begin
 from ssi.node.services.init.jobs import Jobs

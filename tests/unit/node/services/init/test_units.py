@@ -10,8 +10,7 @@ import pytest
 
 from ssi.host.paths import IMAGE
 from ssi.node.cluster.state.services import Service
-from ssi.node.services.init.installed import find_services
-from ssi.node.services.init.scripts import FUNCTIONS, update_scripts
+from ssi.node.services.init.scripts import FUNCTIONS, find_services, update_scripts
 from ssi.node.services.init.units import MARK, parse_unit, render_script
 
 UNIT = """\
