@@ -15,7 +15,6 @@ from ssi.common.wire import Natural
 MAX_TEXT = 1000
 """Characters of path, arguments and all else that is text, together."""
 
-MAX_S = 10**7
 NEVER = -2
 """A status that no program ends with."""
 

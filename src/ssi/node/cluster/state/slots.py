@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Callable, Iterable
 
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural
@@ -91,8 +90,3 @@ class Slot:
         if self.boot and not self.is_held(view) and self.state is not SlotState.DOWN:
             return SlotState.DEAD
         return self.state
-
-
-def find_slots(slots: Iterable[Slot], wanted: Callable[[Slot], bool]) -> list[int]:
-    """Return the numbers of the slots that `wanted` selects."""
-    return [slot.number for slot in slots if wanted(slot)]

@@ -5,18 +5,19 @@ from __future__ import annotations
 
 import argparse
 import json
-import re
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.node.cluster.state.keepalive import Keepalive
-from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, find_slots
+from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
+from ssi.node.cluster.state.view import View
 from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
 from ssi.node.daemon.applets.query import render_table
-from ssi.node.services.keepalive.config import KEYS
-from ssi.node.services.keepalive.listing import HEADS, describe, dump_listing, list_rows
-from ssi.node.services.keepalive.registration import Registration, read_programs
-from ssi.node.services.keepalive.registry import NotRegistered, Registry
+from ssi.node.services.keepalive.config import KEYS, parse_count
+from ssi.node.services.keepalive.listing import HEADS, dump_slot, list_rows
+from ssi.node.services.keepalive.registration import check_new, list_slots, read_programs
+from ssi.node.services.keepalive.registry import Registry
 
 ACTIONS = ("r", "R", "x", "d", "p", "g", "s", "q", "Q", "X", "z", "L")
 
@@ -95,13 +96,13 @@ async def _list(call: Invocation, what: str = "", *, as_json: bool) -> None:
     now = await Registry(call.cluster).wait_read()
     view = call.view
     if as_json:
-        listing = dump_listing(now, view)
-        if what == "keepalive":
-            del listing["slots"]
-        shown = listing["slots"] if what == "processes" else listing
+        summary = {"mode": now.mode, "most": now.most}
+        slots = [dump_slot(slot, now.program_of(slot), view) for slot in now.slots]
+        shown = {"": {**summary, "slots": slots}, "keepalive": summary, "processes": slots}[what]
         await call.output.write(json.dumps(shown, indent=2) + "\n")
         return
-    text = "" if what == "processes" else describe(now)
+    taken = f"{len(now.slots)} of {now.most} slots are taken"
+    text = "" if what == "processes" else f"keepalive is {now.mode}; {taken}\n"
     if what != "keepalive" and now.slots:
         text += render_table(HEADS, list_rows(now, view))
     await call.output.write(text)
@@ -109,19 +110,25 @@ async def _list(call: Invocation, what: str = "", *, as_json: bool) -> None:
 
 async def _register(call: Invocation) -> None:
     options, registry = call.options, Registry(call.cluster)
-    file, pid = (options.r, None) if options.r else (options.R[0], _parse_number(options.R[1]))
+    file, pid = (options.r, None) if options.r else (options.R[0], parse_count(options.R[1]))
     programs = await read_programs(call.request, file, options)
-    registration = Registration(programs, options, call.view)
-    registration.check_new(await registry.wait_read())
-    if pid:
-        node = await call.space.foreign.find(pid)
-        if node is None:
-            raise SsiError(f"there is no process {pid}")
-        slots = registration.adopt(pid, node, registry.now)
-    else:
-        slots = registration.list_slots()
+    view = call.view
+    check_new(programs, options, await registry.wait_read())
+    slots = [await _adopt(call, programs[0], pid, view)] if pid else list_slots(programs, options)
     for number in await registry.register(programs, slots):
         await call.output.write(f"slot {number}\n")
+
+
+async def _adopt(call: Invocation, program: Program, pid: int, view: View) -> Slot:
+    """Return the slot of a process that runs already."""
+    node = await call.space.foreign.find(pid)
+    if node is None:
+        raise SsiError(f"there is no process {pid}")
+    if call.options.n or call.options.o:
+        raise UsageError("-R registers one process: not with -n or -o")
+    if any(slot.pid == pid and slot.is_held(view) for slot in call.cluster.state.keepalive.slots):
+        raise SsiError(f"process {pid} is registered already")
+    return Slot(0, program.name, SlotState.OK, node=node, boot=view.boot_of(node), pid=pid)
 
 
 async def _change(registry: Registry, action: str, options: argparse.Namespace) -> None:
@@ -132,7 +139,7 @@ async def _change(registry: Registry, action: str, options: argparse.Namespace) 
         case "X":
             await registry.set_mode(Mode.ON)
         case "z":
-            most = _parse_number(options.z)
+            most = parse_count(options.z)
             if not 1 <= most <= MAX_SLOTS:
                 raise UsageError(f"there may be 1 to {MAX_SLOTS} slots, not {most}")
             await registry.limit(most)
@@ -150,11 +157,12 @@ async def _find(registry: Registry, options: argparse.Namespace, *names: str) ->
         raise UsageError(f"-x needs one of -{' -'.join(names)}", hint="spawndaemon --help")
     value = getattr(options, given[0])
     now = await registry.wait_read()
-    numbers = find_slots(now.slots, _make_test(now, given[0].lower(), value, exact=options.a))
+    is_selected = _make_test(now, given[0].lower(), value, exact=options.a)
+    numbers = [slot.number for slot in now.slots if is_selected(slot)]
     if not numbers:
         what = {"d": "program", "p": "PID", "s": "slot", "g": "group"}[given[0].lower()]
         shown = " ".join(value) if isinstance(value, list) else value
-        raise NotRegistered(f"no {what} {shown} is registered", hint="spawndaemon -L")
+        raise SsiError(f"no {what} {shown} is registered", hint="spawndaemon -L")
     return numbers
 
 
@@ -170,14 +178,8 @@ def _make_test(
         )
     if kind == "g":
         return lambda slot: now.program_of(slot).group == value
-    number = _parse_number(str(value))
+    number = parse_count(str(value))
     return lambda slot: number == (slot.pid if kind == "p" else slot.number)
-
-
-def _parse_number(text: str) -> int:
-    if not re.fullmatch(r"\d{1,7}", text) or not int(text):
-        raise UsageError(f"{text!r} is no number from 1 on")
-    return int(text)
 
 
 def _add_actions(group: argparse._ArgumentGroup) -> None:

@@ -17,7 +17,7 @@ from typing import Any
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import split_lines
-from ssi.node.cluster.state.program import MAX_S, Program
+from ssi.node.cluster.state.program import Program
 
 LOGS = "/var/log/keepalive"
 
@@ -44,8 +44,9 @@ def _parse_seconds(text: str) -> float:
     return float(text)
 
 
-def _parse_count(text: str) -> int:
-    if not re.fullmatch(r"\d{1,7}", text) or not 1 <= int(text) < MAX_S:
+def parse_count(text: str) -> int:
+    """Return the number from 1 on in `text`, or raise UsageError."""
+    if not re.fullmatch(r"\d{1,7}", text) or not int(text):
         raise UsageError(f"{text!r} is no number from 1 on")
     return int(text)
 
@@ -82,7 +83,7 @@ _FIELDS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "user": ("user", _parse_name),
     "group": ("as_group", _parse_name),
     "probation_period": ("probation_s", _parse_seconds),
-    "error_limit": ("max_errors", _parse_count),
+    "error_limit": ("max_errors", parse_count),
     "term_wait": ("term_wait_s", _parse_seconds),
     "term_signal": ("term_signal", _parse_signal),
     "respawn_time": ("respawn_s", _parse_seconds),

@@ -35,12 +35,6 @@ def list_rows(keepalive: Keepalive, view: View) -> list[tuple[object, ...]]:
     return rows
 
 
-def describe(keepalive: Keepalive) -> str:
-    """Return a line with keepalive's mode and the number of slots taken."""
-    taken = f"{len(keepalive.slots)} of {keepalive.most} slots are taken"
-    return f"keepalive is {keepalive.mode}; {taken}\n"
-
-
 def dump_slot(slot: Slot, program: Program, view: View) -> Message:
     """Return all that is known of an instance."""
     held = slot.is_held(view)
@@ -52,9 +46,3 @@ def dump_slot(slot: Slot, program: Program, view: View) -> Message:
         "error_limit": program.max_errors, "started": slot.started or None,
         "first_died": slot.first_died or None, "last_died": slot.last_died or None,
     }  # fmt: skip
-
-
-def dump_listing(keepalive: Keepalive, view: View) -> Message:
-    """Return the whole listing, for programs."""
-    slots = [dump_slot(slot, keepalive.program_of(slot), view) for slot in keepalive.slots]
-    return {"mode": keepalive.mode.value, "most": keepalive.most, "slots": slots}

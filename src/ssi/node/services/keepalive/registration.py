@@ -22,8 +22,7 @@ from ssi.node.base.smallfiles import read_bytes
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.program import EVERYWHERE, MAX_TEXT, NEVER, Policy, Program, Spread
-from ssi.node.cluster.state.slots import MAX_SLOTS, Slot, SlotState
-from ssi.node.cluster.state.view import View
+from ssi.node.cluster.state.slots import MAX_SLOTS, Slot
 from ssi.node.services.keepalive.accounts import find_account
 from ssi.node.services.keepalive.config import Group, parse_config
 from ssi.node.userland.local import Request
@@ -139,47 +138,28 @@ def _parse_statuses(args: Sequence[str]) -> dict[str, int]:
     return statuses
 
 
-class Registration:
-    """Programs that are to be registered together."""
+def check_new(programs: Sequence[Program], options: argparse.Namespace, now: Keepalive) -> None:
+    """Raise SsiError if one of the programs is registered already."""
+    groups = {program.group for program in now.programs.values()}
+    for program in programs:
+        if program.group and program.group in groups:
+            raise SsiError(
+                f"there is a group {program.group!r}", hint="spawndaemon -g removes the group"
+            )
+        same = [one for one in now.programs.values() if one.path == program.path]
+        if options.a:
+            same = [one for one in same if one.args == program.args]
+        if same:
+            raise SsiError(
+                f"{program.path} is registered already",
+                hint="-n has several instances run; -a allows for other arguments",
+            )
 
-    def __init__(
-        self, programs: Sequence[Program], options: argparse.Namespace, view: View
-    ) -> None:
-        self._programs = programs
-        self._options = options
-        self._view = view
 
-    def check_new(self, now: Keepalive) -> None:
-        """Raise SsiError if one of the programs is registered already."""
-        groups = {program.group for program in now.programs.values()}
-        for program in self._programs:
-            if program.group and program.group in groups:
-                raise SsiError(
-                    f"there is a group {program.group!r}", hint="spawndaemon -g removes the group"
-                )
-            same = [one for one in now.programs.values() if one.path == program.path]
-            if self._options.a:
-                same = [one for one in same if one.args == program.args]
-            if same:
-                raise SsiError(
-                    f"{program.path} is registered already",
-                    hint="-n has several instances run; -a allows for other arguments",
-                )
-
-    def list_slots(self) -> list[Slot]:
-        """Return the slots of programs that are to be started."""
-        text = self._options.n or "1"
-        times = int(text) if re.fullmatch(r"\d{1,3}", text) else 0
-        if not 1 <= times <= MAX_SLOTS:
-            raise UsageError(f"-n {text}: 1 to {MAX_SLOTS} instances")
-        return [Slot(program=program.name) for program in self._programs for _ in range(times)]
-
-    def adopt(self, pid: int, node: int, now: Keepalive) -> list[Slot]:
-        """Return the slot of a process that runs on `node` already."""
-        if self._options.n or self._options.o:
-            raise UsageError("-R registers one process: not with -n or -o")
-        if any(slot.pid == pid and slot.is_held(self._view) for slot in now.slots):
-            raise SsiError(f"process {pid} is registered already")
-        (program,) = self._programs
-        boot = self._view.boot_of(node)
-        return [Slot(0, program.name, SlotState.OK, node=node, boot=boot, pid=pid)]
+def list_slots(programs: Sequence[Program], options: argparse.Namespace) -> list[Slot]:
+    """Return the slots of programs that are to be started."""
+    text = options.n or "1"
+    times = int(text) if re.fullmatch(r"\d{1,3}", text) else 0
+    if not 1 <= times <= MAX_SLOTS:
+        raise UsageError(f"-n {text}: 1 to {MAX_SLOTS} instances")
+    return [Slot(program=program.name) for program in programs for _ in range(times)]

@@ -20,13 +20,6 @@ ENDS_S = 10.0
 STARTS_S = 5.0
 
 
-class NotRegistered(SsiError):
-    """No registration matches."""
-
-    code = "not-registered"
-    exit_status = 1
-
-
 class Registry:
     """Each change returns when the cluster has made it."""
 
