@@ -13,7 +13,6 @@ from ssi.node.services.init.executor import Executor
 from ssi.node.services.init.inittab import begin
 from ssi.node.services.init.jobs import Jobs
 from ssi.node.services.keepalive import executor as keepalive
-from ssi.node.services.keepalive.decider import decide
 from ssi.node.services.keepalive.record import keep_record
 from ssi.node.userland.launcher import Launcher
 
@@ -41,7 +40,7 @@ class InitServices:
             )
             group.create_task(auto_restart("ctrl-alt-del", lambda: follow_keys(cluster, jobs)))
             group.create_task(self._keepalive.run())
-            group.create_task(decide(cluster, self._lineages))
+            group.create_task(keepalive.decide(cluster, self._lineages))
             group.create_task(auto_restart("keepalive's record", lambda: keep_record(cluster)))
 
     async def close(self) -> None:

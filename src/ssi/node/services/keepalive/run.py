@@ -3,6 +3,8 @@
 
 The launcher is the parent of the run's process, and reports the process to the next ssid. That ssid
 follows the running program again, and starts no program twice.
+
+A program that daemonizes ends at once, and one of its descendants is the daemon from then on.
 """
 
 from __future__ import annotations
@@ -15,22 +17,22 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TypeVar
 
 from ssi.common.errors import SsiError
 from ssi.node.base.marks import Mark, make_limits, mark_process
-from ssi.node.base.processes import start_of
-from ssi.node.base.waiting import by_own_thread, wait_at_most
+from ssi.node.base.processes import PARENT, START, is_ending, read_stat, start_of
+from ssi.node.base.smallfiles import closing_fd, on_failure
+from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Ended, Moved, Started
 from ssi.node.cluster.state.program import Program
 from ssi.node.cluster.state.slots import ENDS, UNKNOWN, Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
-from ssi.node.process.lineages import Choice, Lineages
+from ssi.node.process.lineages import Choice, Lineages, list_chosen
 from ssi.node.services.keepalive.accounts import Account, find_account
-from ssi.node.services.keepalive.daemons import find_daemon, signal_program, wait_process
 from ssi.node.services.keepalive.plan import is_time, lineage_of
 from ssi.node.userland.launcher import Launcher
 from ssi.node.userland.launcher import Program as Start
@@ -52,22 +54,44 @@ SETTLES_S = 0.5
 """A process counts as the daemon after this time: daemonizing creates intermediate processes."""
 
 
-def _open_log(program: Program, root: Path) -> int:
-    path = root / program.log.lstrip("/")
-    path.parent.mkdir(parents=True, exist_ok=True)
-    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
-
-
 def _prepare(program: Program, root: Path) -> tuple[Account, list[int]]:
     """Return the program's account, and its descriptors: /dev/null to read, and its log."""
     account = find_account(program.user, program.as_group, root)
     null = os.open(root / "dev/null", os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        log = _open_log(program, root)
-    except OSError:
-        os.close(null)
-        raise
+    with on_failure(lambda: os.close(null)):
+        path = root / program.log.lstrip("/")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        log = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
     return account, [null, log, log]
+
+
+def _find_daemon(choice: Choice) -> int | None:
+    """Return the lineage's oldest process whose parent is not one of the lineage's processes."""
+    lineage = {}
+    for pid in list_chosen(choice):
+        with contextlib.suppress(OSError):
+            if pid != choice.leader and not is_ending(pid):
+                lineage[pid] = read_stat(pid)
+    eldest = [pid for pid, fields in lineage.items() if int(fields[PARENT]) not in lineage]
+    return min(eldest, key=lambda pid: int(lineage[pid][START]), default=None)
+
+
+async def _wait_gone(pid: int, start_time: int) -> None:
+    """Wait until the process that has this PID since `start_time` has ended."""
+    try:
+        fd = os.pidfd_open(pid)
+    except ProcessLookupError:
+        return
+    with closing_fd(fd), contextlib.suppress(OSError):  # the process has just ended
+        if start_of(pid) == start_time:
+            await wait_readable(fd)
+
+
+def _signal_program(pid: int, number: int) -> None:
+    """Send a signal to a process, and to its group if it leads one."""
+    with contextlib.suppress(ProcessLookupError):
+        send: Callable[[int, int], None] = os.killpg if os.getpgid(pid) == pid else os.kill
+        send(pid, number)
 
 
 class Run:
@@ -221,12 +245,12 @@ class Run:
             await asyncio.wait({ending, ordered}, return_when=asyncio.FIRST_COMPLETED)
             if not ending.done():
                 self._wanted_end = True
-                signal_program(self._pid, program.term_signal)
-                signal_program(self._pid, signal.SIGCONT)  # a stopped process could not react
+                _signal_program(self._pid, program.term_signal)
+                _signal_program(self._pid, signal.SIGCONT)  # a stopped process could not react
                 await asyncio.wait({ending}, timeout=program.term_wait_s)
             if not ending.done():
                 logger.warning("%s does not end: killed", program.path)
-                signal_program(self._pid, signal.SIGKILL)
+                _signal_program(self._pid, signal.SIGKILL)
             return await ending
         finally:
             ending.cancel()
@@ -242,7 +266,7 @@ class Run:
             may_continue = status == 0 or self._state is SlotState.DAEMONIZE
             if not may_continue or self._wanted_end or time.monotonic() > until:
                 return status
-            heir = await by_own_thread(functools.partial(find_daemon, self._local_choice))
+            heir = await by_own_thread(functools.partial(_find_daemon, self._local_choice))
             if heir is None:
                 return status
             self._note(heir, SlotState.DAEMONIZE)
@@ -259,7 +283,7 @@ class Run:
                 code = os.waitstatus_to_exitcode(status)
                 return code if code >= 0 else 128 - code
         # The process is not the launcher's child, or the launcher was killed.
-        await wait_process(self._pid, self._start_time)
+        await _wait_gone(self._pid, self._start_time)
         return UNKNOWN
 
     async def _hand_over(self, status: int) -> bool:
