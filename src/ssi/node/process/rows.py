@@ -4,13 +4,12 @@
 from __future__ import annotations
 
 import dataclasses
-import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import count_ran_s, list_userland
+from ssi.node.base.processes import count_ran_s, list_pids, list_userland
 from ssi.node.base.smallfiles import read_bytes, read_text
 
 MAX_COMMAND = 4096
@@ -44,7 +43,7 @@ def parse_row(stat: str, uid: int, words: bytes) -> Row:
 def list_rows(is_hidden: Callable[[int], bool], *, everything: bool) -> Iterator[Row]:
     """Yield the userland's processes and their zombie children, by PID; or all processes."""
     people = {pid for pid in list_userland() if origin_of(pid)}
-    for pid in sorted(int(name) for name in os.listdir("/proc") if name.isdigit()):
+    for pid in sorted(list_pids()):
         if is_hidden(pid) or not (everything or origin_of(pid)):
             continue
         row = _read_row(pid)

@@ -7,7 +7,6 @@ import asyncio
 import dataclasses
 import json
 from collections.abc import Mapping
-from typing import Protocol
 
 from ssi.common.nodes import fold_nodes
 from ssi.node.userland.local import Output
@@ -29,16 +28,6 @@ class Outcome:
 
     status: int
     trouble: str = ""
-
-
-class Reader(Protocol):
-    """A consumer of the output."""
-
-    async def take(self, node: int, name: str, data: bytes) -> None:
-        """Take bytes that `node` has written to the output called `name`."""
-
-    async def end(self, outcomes: Mapping[int, Outcome]) -> None:
-        """The command has ended on all nodes."""
 
 
 class Lines:
@@ -149,6 +138,10 @@ class Json:
 
     def _text(self, node: int, name: str) -> str:
         return self._buffers.get((node, name), b"").decode(errors="replace")
+
+
+Reader = Live | Folded | Json
+"""`take` gets each node's output; `end` is called when the command has ended on all nodes."""
 
 
 def fold(texts: Mapping[int, bytes | bytearray]) -> list[tuple[str, bytes]]:

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
@@ -59,27 +58,21 @@ async def _level(call: Invocation) -> int:
     for name, value in changes.items():
         await change_setting(call.cluster, name, value)
     if options.json or not changes:
-        await call.output.write(_render(call))
+        await _show_setting(call)
     return 0
 
 
-def _render(call: Invocation) -> str:
+async def _show_setting(call: Invocation) -> None:
     setting = find_setting(call.cluster)
-    members = sorted(call.view.members)
-    off = [node for node in members if not setting.includes(node)]
-    if call.options.json:
-        shown = {
-            "on": setting.is_on, "everything": setting.takes_everything,
-            "nodes": {str(node): node not in off for node in members},
-        }  # fmt: skip
-        return json.dumps(shown) + "\n"
-    if not setting.is_on:
-        return "The load leveller is off.\n"
+    nodes = {str(node): setting.includes(node) for node in call.view.members}
     whom = "all users' processes" if setting.takes_everything else (
         "registered programs, and processes below bash-ll"
     )  # fmt: skip
-    but = f", but not on {', '.join(f'node{node}' for node in off)}" if off else ""
-    return f"The load leveller is on{but}: it moves {whom}.\n"
+    off = ", ".join(f"node{node}" for node, is_on in nodes.items() if not is_on)
+    but = f", but not on {off}" if off else ""
+    state = f"on{but}: it moves {whom}" if setting.is_on else "off"
+    shown = {"on": setting.is_on, "everything": setting.takes_everything, "nodes": nodes}
+    await call.emit(shown, f"The load leveller is {state}.\n")
 
 
 async def _explain(call: Invocation) -> int:

@@ -15,7 +15,7 @@ from ssi.common.streams import Credit
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.daemon.applets.command import Invocation, Parser, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
-from ssi.node.userland.local import Output, Request
+from ssi.node.userland.local import Request
 from ssi.node.userland.runner import (
     STDIN_WINDOW,
     FromCommand,
@@ -129,7 +129,8 @@ async def _onall(call: Invocation) -> int:
     if not request.cwd:
         raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
     nodes = sorted(parse_nodes(options.nodes) if options.nodes else call.view.members)
-    reader = _choose(options, call.output)
+    text_reader = Live if options.live else Folded
+    reader = Json(call.output) if options.json else text_reader(call.output)
     runs = [_Run(node, reader) for node in nodes]
     environment = [f"{name}={value}" for name, value in request.environment.items()]
     first, rest = split_request(frames.encode_call(argv, environment, request.cwd, request.umask))
@@ -143,9 +144,3 @@ async def _onall(call: Invocation) -> int:
             task.cancel()
     await reader.end({run.node: run.outcome for run in runs})
     return max((run.outcome.status for run in runs), default=0)
-
-
-def _choose(options: argparse.Namespace, output: Output) -> Reader:
-    if options.json:
-        return Json(output)
-    return Live(output) if options.live else Folded(output)

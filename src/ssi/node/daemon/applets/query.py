@@ -60,10 +60,6 @@ def _details(view: View, node: int) -> Iterator[tuple[str, object]]:
         yield "Last transition time", moment
 
 
-def _key(text: str) -> str:
-    return text.lower().replace(" ", "_")
-
-
 async def change_state(cluster: Cluster, uid: int, node: str, state: str, cause: str) -> None:
     """Set the node called `node` to `state`, at the request of user `uid`, for `cause`."""
     number = parse_node(node)
@@ -108,7 +104,8 @@ async def _cluster(call: Invocation) -> int:
     if options.V is not None:
         details = dict(_details(view, parse_node(options.V)))
         text = "".join(f"{key}: {value}\n" for key, value in details.items())
-        return await _emit(call, {_key(k): v for k, v in details.items()}, text)
+        shown = {key.lower().replace(" ", "_"): value for key, value in details.items()}
+        return await _emit(call, shown, text)
     if options.verbose:
         # Lost nodes too.
         rows = [

@@ -37,18 +37,13 @@ def _list_running(choice: Choice) -> list[int]:
 def _add_arguments(parser: Parser) -> None:
     parser.add_argument("name", metavar="NAME", nargs="?", help="a script's name in /etc/init.d")
     instead = parser.add_mutually_exclusive_group()
-    instead.add_argument(
-        "--processes", action="store_true", help="print its mark, and its processes on this node"
-    )
-    instead.add_argument(
-        "--end", action="store_true", help="end the processes that this node has started for it"
-    )
-    instead.add_argument(
-        "--started", action="store_true", help="find its main process, after its script has run"
-    )
-    instead.add_argument(
-        "--account", action="store_true", help="print the account that DynamicUser= gives it"
-    )
+    for flag, text in (
+        ("--processes", "print its mark, and its processes on this node"),
+        ("--end", "end the processes that this node has started for it"),
+        ("--started", "find its main process, after its script has run"),
+        ("--account", "print the account that DynamicUser= gives it"),
+    ):
+        instead.add_argument(flag, action="store_true", help=text)
 
 
 @command(
