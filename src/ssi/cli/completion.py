@@ -15,7 +15,7 @@ from ssi.cli.output import print_line
 from ssi.common.errors import SsiError
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.requests import Status
-from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+from ssi.host.cluster.spec import list_kept, list_running
 
 SHELLS = ("bash", "zsh")
 MANUAL = "man"
@@ -129,17 +129,14 @@ def _running_nodes() -> set[int]:
     return nodes
 
 
-def _known_nodes(place: ClusterPlace) -> set[int]:
-    """Return the nodes that were up at some time: they have a swap disk."""
-    return {int(swap.name.removeprefix("swap_")) for swap in place.state.glob("swap_*")}
-
-
 def _list_names(names: str) -> list[int]:
     match names:
         case "nodes":
             return sorted(_running_nodes())
         case "absent":
-            known = {node for place in list_running() for node in _known_nodes(place)}
+            # A node that was up at some time has a swap disk.
+            swaps = [swap for place in list_running() for swap in place.state.glob("swap_*")]
+            known = {int(swap.name.removeprefix("swap_")) for swap in swaps}
             return sorted(known - _running_nodes())
         case "clusters":
             return [place.id for place in list_running()]

@@ -42,14 +42,6 @@ def _status(place: ClusterPlace) -> dict[str, Any]:
         return _describe(place, f"crashed: {error}", {})
 
 
-def _collect(*, kept: bool) -> list[dict[str, Any]]:
-    running = list_running()
-    clusters = [_status(place) for place in running]
-    if kept:
-        clusters += [_describe(one, "stopped", {}) for one in list_kept() if one not in running]
-    return clusters
-
-
 def _summarize(cluster: dict[str, Any]) -> tuple[object, ...]:
     nodes = " ".join(str(node["node"]) for node in cluster["nodes"]) or "none"
     state, started = cluster["state"], cluster["started"]
@@ -59,7 +51,10 @@ def _summarize(cluster: dict[str, Any]) -> tuple[object, ...]:
 
 def run(args: argparse.Namespace) -> int:
     """List the clusters."""
-    clusters = _collect(kept=args.all)
+    running = list_running()
+    clusters = [_status(place) for place in running]
+    if args.all:
+        clusters += [_describe(one, "stopped", {}) for one in list_kept() if one not in running]
     if args.json:
         print_json(clusters)
         return 0
