@@ -110,7 +110,7 @@ async def _list(call: Invocation, what: str = "", *, as_json: bool) -> None:
 
 async def _register(call: Invocation) -> None:
     options, registry = call.options, Registry(call.cluster)
-    file, pid = (options.r, None) if options.r else (options.R[0], parse_count(options.R[1]))
+    file, pid = (options.R[0], parse_count(options.R[1])) if options.R else (options.r, None)
     programs = await read_programs(call.request, file, options)
     view = call.view
     check_new(programs, options, await registry.wait_read())
