@@ -23,7 +23,7 @@ from ssi import api
 from ssi.common.errors import TimedOut, UsageError
 from ssi.host.build import compiled, native
 from ssi.host.paths import NATIVE
-from ssi.node.userland.local import Output, Request, Signal
+from ssi.node.userland.local import Output, Request
 from support import children
 from support.local import Serving, SmallCluster, serving
 
@@ -48,8 +48,8 @@ async def onall(request: Request, output: Output) -> int:
 
     async def report() -> int:
         given = await request.inbox.receive_signal()
-        await output.error(f"signal {given.number}\n")
-        return 128 + given.number
+        await output.error(f"signal {given}\n")
+        return 128 + given
 
     tasks = [asyncio.create_task(work) for work in (echo(), report())]
     try:
@@ -221,7 +221,7 @@ def test_a_signal_is_relayed_while_nobody_reads_the_output(
         given = await request.inbox.receive_signal()
         pouring.cancel()
         ended.set()
-        return 0 if given == Signal(signal.SIGINT) else 1
+        return 0 if given == signal.SIGINT else 1
 
     running.server.serve("onall", pour)
     with children.running(

@@ -51,19 +51,12 @@ BUSY = 75  # EX_TEMPFAIL
 NOT_FOUND = 127  # as a shell has it
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Signal:
-    """A signal that the caller got and passes on."""
-
-    number: int
-
-
 class Inbox:
     """A caller's input besides the request: standard input and signals."""
 
     def __init__(self, give_credit: Callable[[int], None] = lambda _: None) -> None:
         self._give_credit = give_credit
-        self._signals: collections.deque[Signal] = collections.deque()
+        self._signals: collections.deque[int] = collections.deque()
         self._input: collections.deque[bytes] = collections.deque()
         self._reports: collections.deque[bytes] = collections.deque()
         self._changes = Changes()
@@ -95,11 +88,11 @@ class Inbox:
         if not 1 <= number <= MAX_SIGNAL:
             raise ProtocolError(f"signal {number}")
         # A signal is pending only once, as in the kernel. So signals cannot fill ssid's memory.
-        if Signal(number) not in self._signals:
-            self._signals.append(Signal(number))
+        if number not in self._signals:
+            self._signals.append(number)
 
-    async def receive_signal(self) -> Signal:
-        """Return the next signal, regardless of pending input."""
+    async def receive_signal(self) -> int:
+        """Return the next signal that the caller has passed on, regardless of pending input."""
         await self._changes.wait_for(lambda: bool(self._signals))
         return self._signals.popleft()
 

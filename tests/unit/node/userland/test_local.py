@@ -22,7 +22,7 @@ from ssi.common.frames import Given, Reply
 from ssi.node.base.listening import open_listener
 from ssi.node.base.peer import read_peer
 from ssi.node.userland import local
-from ssi.node.userland.local import Inbox, LocalServer, Output, Request, Signal
+from ssi.node.userland.local import Inbox, LocalServer, Output, Request
 from support.local import Serving, read_answer, read_frame, serving
 
 
@@ -113,7 +113,7 @@ def test_input_goes_through_as_credit_allows(running: Serving) -> None:
 
 def test_a_signal_arrives(running: Serving) -> None:
     async def pause(request: Request, _output: Output) -> int:
-        return 128 + (await request.inbox.receive_signal()).number
+        return 128 + await request.inbox.receive_signal()
 
     running.server.serve("pause", pause)
     with running.connect() as line:
@@ -128,16 +128,16 @@ def test_a_signal_overtakes_input_and_is_pending_once() -> None:
         inbox.put(Given.SIGNAL, frames.LENGTH.pack(15))
     inbox.put(Given.END_OF_STDIN, b"")
 
-    async def receive() -> list[bytes | Signal]:
+    async def receive() -> list[bytes | int]:
         first = await inbox.receive_signal()
         assert not inbox._signals
         return [first, await inbox.receive_input(), await inbox.receive_input()]
 
-    assert asyncio.run(receive()) == [Signal(15), b"data", b""]
+    assert asyncio.run(receive()) == [15, b"data", b""]
 
 
 def test_signals_and_input_can_be_taken_apart() -> None:
-    async def take() -> list[bytes | Signal]:
+    async def take() -> list[bytes | int]:
         credit: list[int] = []
         inbox = Inbox(credit.append)
         signals = asyncio.create_task(inbox.receive_signal())
@@ -149,7 +149,7 @@ def test_signals_and_input_can_be_taken_apart() -> None:
         inbox.put(Given.SIGNAL, frames.LENGTH.pack(2))
         return [given, await signals]
 
-    assert asyncio.run(take()) == [b"data", Signal(2)]
+    assert asyncio.run(take()) == [b"data", 2]
 
 
 @pytest.mark.parametrize(

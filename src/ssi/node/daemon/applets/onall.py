@@ -80,7 +80,7 @@ class _Run:
 async def _relay_signals(request: Request, runs: Sequence[_Run]) -> None:
     while True:
         signal = await request.inbox.receive_signal()
-        await _send_all(runs, ToCommand(signal=signal.number))
+        await _send_all(runs, ToCommand(signal=signal))
 
 
 async def _relay_input(request: Request, runs: Sequence[_Run]) -> None:
