@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Waiting for a condition that another task makes true."""
+"""Waiting for a condition that another task makes true, such as credit for a stream."""
 
 from __future__ import annotations
 
@@ -35,3 +35,27 @@ class Changes:
     async def wait(self) -> None:
         """Wait for the next change."""
         await self._event.wait()
+
+
+class Credit:
+    """How many bytes may still be sent on one stream.
+
+    Without credit a reader that sleeps would make the line fill up, and a request to fence would
+    wait behind a user's `cat`.
+    """
+
+    def __init__(self, window: int) -> None:
+        self._free = window
+        self._more = asyncio.Event()
+
+    def add(self, count: int) -> None:
+        """The receiver has used `count` bytes."""
+        self._free += count
+        self._more.set()
+
+    async def take(self, count: int) -> None:
+        """Wait until `count` bytes may be sent, and count them as sent."""
+        while self._free < count:
+            self._more.clear()
+            await self._more.wait()
+        self._free -= count

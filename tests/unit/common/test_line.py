@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from ssi.common import wire
+from ssi.common.changes import Credit
 from ssi.common.errors import ProtocolError
 from ssi.common.line import Line
-from ssi.common.streams import Credit
 
 
 @asynccontextmanager

@@ -7,10 +7,10 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
 
 from ssi.common import packets, wire
+from ssi.common.changes import Credit
 from ssi.common.errors import SsiError
 from ssi.common.line import Line
 from ssi.common.packets import Kind, Packet, Used
-from ssi.common.streams import Credit
 from ssi.common.wire import Message
 from ssi.host.cluster.client import connect
 from ssi.host.cluster.remote import Answers, make_request, show_notice

@@ -8,9 +8,9 @@ import logging
 import signal
 
 from ssi.common import packets
+from ssi.common.changes import Credit
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.packets import Kind, Packet, Used
-from ssi.common.streams import Credit
 from ssi.common.wire import Message, decode, get_flag, get_int, get_object, get_text
 from ssi.node.userland.command import Command, Start, start_in_ramdisk, start_in_userland
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program

@@ -8,8 +8,8 @@ import collections
 from typing import Protocol, TypeVar
 
 from ssi.common import wire
+from ssi.common.changes import Credit
 from ssi.common.errors import ProtocolError
-from ssi.common.streams import Credit
 from ssi.common.wire import MAX_LINE, Message
 
 WINDOW = MAX_LINE

@@ -9,9 +9,9 @@ import re
 from collections.abc import Iterable, Sequence
 
 from ssi.common import frames
+from ssi.common.changes import Credit
 from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import parse_nodes
-from ssi.common.streams import Credit
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.daemon.applets.command import Invocation, Parser, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
