@@ -15,7 +15,7 @@ from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.common.events import Event
 from ssi.common.samples import EVERY_S, Sample
-from ssi.common.users import parse_users
+from ssi.common.textfile import parse_users
 from ssi.common.wire import Message
 from ssi.monitor.access import Access, ClusterEnded, HostFacts
 

@@ -10,7 +10,7 @@ from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
-from ssi.common.users import parse_users
+from ssi.common.textfile import parse_users
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.running import collect_output

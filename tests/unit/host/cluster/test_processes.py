@@ -9,7 +9,7 @@ from ssi.cli.kill import parse_pid
 from ssi.cli.ps import render_time
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.signals import parse_signal
-from ssi.common.users import parse_users
+from ssi.common.textfile import parse_users
 from ssi.common.wire import encode
 from ssi.host.cluster.processes import Process, parse_processes
 
