@@ -104,13 +104,10 @@ class Feed:
         }  # fmt: skip
 
     async def _ask(self, node: int) -> tuple[object, list[object]]:
-        processes: list[object] = []
         try:
-            async with asyncio.timeout(SILENT_S), self._ics.call(node, TakeSample()) as stream:
-                while part := await stream.receive(Figures):
-                    processes += part.processes
-                answer = await stream.answer()
-            return answer.usage, [*processes, *answer.processes]
+            async with asyncio.timeout(SILENT_S):
+                parts, answer = await self._ics.collect(node, TakeSample(), Figures)
+            return answer.usage, [one for part in [*parts, answer] for one in part.processes]
         except (SsiError, TimeoutError):
             return None, []  # monitors show the node as down, or as silent
 
