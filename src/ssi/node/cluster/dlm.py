@@ -63,8 +63,3 @@ async def wait_ready(node: int, *, timeout_s: float) -> None:
 def has_lockspace() -> bool:
     """Return whether this kernel may hold locks."""
     return LOCKSPACES.exists() and any(LOCKSPACES.iterdir())
-
-
-async def wait_gone(*, timeout_s: float) -> bool:
-    """Wait until no lockspace is left in the kernel; False if the time is up."""
-    return await wait_until(lambda: not has_lockspace(), timeout_s=timeout_s)

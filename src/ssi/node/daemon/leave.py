@@ -92,7 +92,7 @@ async def _give_up_root() -> bool:
         except SsiError as error:
             failure = str(error)
         if await root.wait_unmounted(timeout_s=AGAIN_S):
-            return await dlm.wait_gone(timeout_s=UNMOUNT_S)
+            return await wait_until(lambda: not dlm.has_lockspace(), timeout_s=UNMOUNT_S)
         if time.monotonic() > until_s:
             logger.warning("%s; processes left: %s", failure or "still mounted", _list_users())
             return False
