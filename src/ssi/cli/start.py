@@ -14,7 +14,8 @@ from ssi.common.errors import SsiError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.totem import TOKEN_MS
-from ssi.host.build.artifacts import BuildOptions, find_artifacts, is_current, list_status
+from ssi.host.build.artifacts import find_artifacts, is_current, list_status
+from ssi.host.build.options import BuildOptions
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
 from ssi.host.cluster.spec import FIRST_ID, ClusterSpec, parse_cluster
 from ssi.host.config import Config, parse_setting, read_config

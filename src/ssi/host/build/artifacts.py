@@ -20,11 +20,6 @@ from ssi.host.build.root import root_artifact, software_artifact
 from ssi.host.build.userland import find_mode, userland_artifact
 from ssi.host.paths import SHIPPED, TOP, cache_dir
 
-__all__ = [
-    "MADE", "Artifacts", "BuildOptions", "BuildStatus", "Report", "build", "find_artifacts",
-    "is_current", "list_status",
-]  # fmt: skip
-
 MADE = {
     "kernel": ("kernel",), "ramdisk": ("ramdisk",), "root": ("userland", "root"),
     "all": ("kernel", "userland", "root"),
