@@ -96,7 +96,7 @@ async def run(  # noqa: PLR0915 - only wiring
         )
         local = LocalServer(listener, prepare=lambda: cluster.wait_known(timeout_s=KNOWN_S))
         serve_applets(local, partial(Invocation, settings, cluster, ics, space, leveller, lineages))
-        Feed(settings.interface, cluster, ics, space).register(local)
+        Feed(settings.interface, cluster, ics, space, local)
 
         async def open_node() -> None:
             async with asyncio.TaskGroup() as services:

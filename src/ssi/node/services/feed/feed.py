@@ -46,7 +46,9 @@ class TakeSample(Request[Figures], kind="sample"):
 class Feed:
     """The applet api-feed, and this node's answers to the feeds of other nodes."""
 
-    def __init__(self, interface: str, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
+    def __init__(
+        self, interface: str, cluster: Cluster, ics: Ics, space: ProcessSpace, server: LocalServer
+    ) -> None:
         self._cluster = cluster
         self._ics = ics
         self._space = space
@@ -56,9 +58,6 @@ class Feed:
         """The processes that read a feed here; samples omit these processes."""
         ics.serve(TakeSample.answered_by(self._answer_sample))
         space.locator.on_arrival.append(self._note_move)
-
-    def register(self, server: LocalServer) -> None:
-        """Have `server` answer by this applet."""
         server.serve("api-feed", self._run)
 
     def _note_move(self, pid: int, former: int) -> None:
