@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import signal
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
 
 from ssi.node.base.smallfiles import closing_fd, read_record
 
@@ -24,6 +26,7 @@ _USER, _SYSTEM, NICE, _THREADS, START, PAGES = 11, 12, 16, 17, 19, 21
 _EXITING = 0x4
 _NOT_EXECUTED = 0x40
 _KILLED = 1 << (signal.SIGKILL - 1)
+_RANGE = re.compile(rb"([0-9a-f]+)-[0-9a-f]+ ")
 
 URGENT = -15
 """The nice value of work that must run ahead of a node's busy processes, because other processes
@@ -154,6 +157,18 @@ def read_stat(pid: int) -> list[str]:
 def count_ran_s(fields: Sequence[str]) -> float:
     """Return how long a process has used a CPU, by the fields of its stat."""
     return (int(fields[_USER]) + int(fields[_SYSTEM])) / HZ
+
+
+def find_flagged(pid: int, flag: bytes) -> Iterator[int]:
+    """Yield the address of each mapping that has `flag` among its VmFlags; raises OSError."""
+    start = 0
+    # Line by line: the file has a kilobyte for each mapping.
+    with Path(f"/proc/{pid}/smaps").open("rb") as lines:
+        for line in lines:
+            if found := _RANGE.match(line):
+                start = int(found[1], 16)
+            elif line.startswith(b"VmFlags:") and flag in line.split():
+                yield start
 
 
 def read_status(pid: int) -> dict[str, list[str]]:

@@ -11,7 +11,6 @@ import enum
 import errno
 import itertools
 import os
-import re
 import resource
 import signal
 import struct
@@ -19,6 +18,7 @@ import time
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
+from ssi.node.base.processes import find_flagged
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.migration.criu import waits
 from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
@@ -45,8 +45,7 @@ _PID, _GROUP, _SESSION = 1, 3, 4
 _CLD_EXITED, _CLD_KILLED = 1, 2
 _SIGINFO, _SIGINFO_SIZE = struct.Struct("=iii4xiIi"), 128
 
-_RANGE = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) ")
-_FLAGS, _WIPED = b"VmFlags:", b" wf"
+_WIPED = b"wf"
 _MAPPINGS, _START, _ADVICE = 14, 1, 9
 _WIPE_ON_FORK = 1 << 18
 
@@ -270,24 +269,13 @@ def note_advice(pid: int, directory: Path) -> None:
 
     Random numbers come from such memory: parent and child would have the same.
     """
-    wiped = set(_find_wiped(pid))
+    wiped = set(find_flagged(pid, _WIPED))
     if not wiped:
         return
     for memory in edit(directory, f"mm-{pid}.img"):
         for mapping in memory.inner(_MAPPINGS):
             if mapping.number(_START) in wiped:
                 mapping.set(_ADVICE, mapping.number(_ADVICE) | _WIPE_ON_FORK)
-
-
-def _find_wiped(pid: int) -> Iterator[int]:
-    start = 0
-    # Line by line: the file has a kilobyte for each mapping.
-    with Path(f"/proc/{pid}/smaps").open("rb") as lines:
-        for line in lines:
-            if found := _RANGE.match(line):
-                start = int(found[1], 16)
-            elif line.startswith(_FLAGS) and _WIPED in line:
-                yield start
 
 
 def set_clocks(directory: Path, clocks: Clocks) -> None:

@@ -19,7 +19,7 @@ import struct
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.node.base.processes import read_status, reap, start_process
+from ssi.node.base.processes import find_flagged, read_status, reap, start_process
 from ssi.node.base.smallfiles import read_bytes, read_record, write_bytes
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
@@ -46,7 +46,7 @@ _LAZY = 2
 _HEAD = 1
 """Entries of a pagemap before its pages."""
 _PAIR = struct.Struct("=QQ")
-_MISSES = " um"
+_MISSES = b"um"
 """The kernel's word in smaps for a mapping of which pages may be missing."""
 
 
@@ -102,8 +102,8 @@ def count_pages(pid: int) -> int:
 
 def _misses(pid: int) -> bool:
     """Return whether pages of a process may be missing."""
-    with contextlib.suppress(OSError), Path(f"/proc/{pid}/smaps").open() as lines:
-        return any(line.startswith("VmFlags") and _MISSES in line for line in lines)
+    with contextlib.suppress(OSError):
+        return next(find_flagged(pid, _MISSES), None) is not None
     return False
 
 

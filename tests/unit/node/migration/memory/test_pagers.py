@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import mmap
+import os
 import struct
 import subprocess
 import sys
@@ -12,7 +14,13 @@ import pytest
 
 from ssi.node.migration.criu.criu import FOLLOWING, TransferMode
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
-from ssi.node.migration.memory.pagers import LEAST, add_following, choose_mode, find_missing
+from ssi.node.migration.memory.pagers import (
+    LEAST,
+    _misses,
+    add_following,
+    choose_mode,
+    find_missing,
+)
 from support.children import running
 
 LAZY, PRESENT = 2, 4
@@ -67,3 +75,10 @@ def test_whose_memory_follows(script: str, size: int, *, worth: bool) -> None:
         assert process.stdout
         assert process.stdout.readline() == b"ready\n"
         assert (choose_mode(process.pid, whole=False) == TransferMode.LATER) is worth
+
+
+def test_a_mapped_file_may_have_any_name(tmp_path: Path) -> None:
+    path = tmp_path / os.fsdecode(b"caf\xe9")
+    path.write_bytes(b"x")
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ):
+        assert not _misses(os.getpid())
