@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import os
+import secrets
 from collections.abc import Mapping
 
 from ssi.common.nodes import MAX_NODE
@@ -72,7 +72,7 @@ async def change_setting(cluster: Cluster, name: str, value: str) -> None:
 
     def write() -> None:
         FILE.parent.mkdir(exist_ok=True)
-        fresh = FILE.with_name(f".{FILE.name}.{os.getpid()}")
+        fresh = FILE.with_name(f".{FILE.name}.{secrets.token_hex(8)}")
         write_bytes(fresh, text.encode())
         fresh.rename(FILE)
 
