@@ -11,6 +11,9 @@ import contextlib
 import os
 from collections.abc import Callable, Iterator
 
+PARTIAL = ".partial"
+"""The suffix of the file that a killed `replace_file` may leave."""
+
 _AT_ONCE = 64 * 1024
 _MODE = 0o666
 _PAGE = 4096
@@ -101,6 +104,6 @@ def replace_file(path: str | os.PathLike[str], data: bytes) -> None:
 
     Raises OSError.
     """
-    fresh = f"{os.fspath(path)}.partial"
+    fresh = f"{os.fspath(path)}{PARTIAL}"
     write_bytes(fresh, data)
     os.rename(fresh, path)  # noqa: PTH104 - a Path would take as long as the call

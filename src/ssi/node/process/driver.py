@@ -12,7 +12,7 @@ from typing import Concatenate
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.node.base.smallfiles import forget_file, read_line, write_line
+from ssi.node.base.smallfiles import PARTIAL, forget_file, read_line, write_line
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.rpc import Rpc
@@ -34,6 +34,8 @@ class Driver(Table[R]):
         self._tasks = Tasks()
         self.changes = Changes()
         self._directory.mkdir(mode=0o700, exist_ok=True)
+        for path in self._directory.glob(f"*{PARTIAL}"):
+            path.unlink()
         for path in self._directory.iterdir():
             try:
                 record = wire.load(kind, json.loads(read_line(path)))

@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The records that a new ssid finds."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from ssi.common import wire
+from ssi.node.process import driver
+from ssi.node.process.lifecycle.peer import Peer
+
+
+def test_an_unfinished_replacement_is_no_record(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(driver, "DIRECTORY", tmp_path)
+    directory = tmp_path / "peers"
+    directory.mkdir()
+    for name, used in (("2", 7), ("2.partial", 8)):
+        (directory / name).write_bytes(wire.encode(Peer("2", used=frozenset({used})).dump()))
+    assert [peer.used for peer in driver.Driver(Peer, "peers", Mock())] == [{7}]
+    assert [path.name for path in directory.iterdir()] == ["2"]
