@@ -19,6 +19,7 @@ from simulation.launchers import Client, Launcher
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, SsiError, TimedOut
+from ssi.node.base import processes
 from ssi.node.base.caller import Caller
 from ssi.node.base.smallfiles import forget_file, write_line
 from ssi.node.cluster.rpc import Rpc
@@ -387,7 +388,7 @@ def install(monkeypatch):
         "read_status": lambda _: {}, "parse_caller": lambda _: ROOT, "read_limits": lambda _: [],
     }  # fmt: skip
     tables = bodies, driver, ghosts, groups, standins
-    for module in (*tables, departure, foreign, handover, onnode, waking):
+    for module in (*tables, departure, foreign, handover, onnode, processes, waking):
         for name in calls.keys() & vars(module).keys():
             monkeypatch.setattr(module, name, calls[name])
     monkeypatch.setattr(driver, "DIRECTORY", Path())

@@ -9,7 +9,7 @@ import os
 import select
 import struct
 
-from ssi.node.base.processes import read_stat
+from ssi.node.base.processes import EXIT_CODE, STATE, read_stat
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_readable
 
@@ -19,9 +19,6 @@ _INFO = struct.Struct("=Q52xi")
 _MASK_EXIT = 1 << 3
 _UNKNOWN = 255 << 8
 """Before 6.15 Linux forgets the status of a reaped process, and 0 would claim a success."""
-
-_STAT_STATE, _STAT_EXIT_CODE = 0, 49
-"""Fields of /proc/PID/stat behind the name."""
 
 
 async def wait_status(pid: int) -> int:
@@ -58,8 +55,8 @@ def read_zombie(pid: int, *, states: str = "Z") -> int | None:
     """Return the wait status of a zombie; None for other processes."""
     with contextlib.suppress(OSError, IndexError):
         fields = read_stat(pid)
-        if fields[_STAT_STATE] in states:
-            return int(fields[_STAT_EXIT_CODE])
+        if fields[STATE] in states:
+            return int(fields[EXIT_CODE])
     return None
 
 

@@ -21,7 +21,7 @@ HZ = 100
 
 # Fields of /proc/PID/stat behind the name.
 STATE, PARENT, GROUP, SESSION, FLAGS = 0, 1, 2, 3, 6
-_USER, _SYSTEM, NICE, _THREADS, START, PAGES = 11, 12, 16, 17, 19, 21
+_USER, _SYSTEM, NICE, THREADS, START, PAGES, EXIT_CODE = 11, 12, 16, 17, 19, 21, 49
 
 _EXITING = 0x4
 _NOT_EXECUTED = 0x40
@@ -73,6 +73,12 @@ def reap(pid: int) -> bool:
     return True
 
 
+def kill(pid: int, number: int = signal.SIGKILL) -> None:
+    """Signal a process, unless it is gone."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, number)
+
+
 def list_pids() -> list[int]:
     """Return the PIDs of this kernel's processes."""
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]
@@ -115,7 +121,7 @@ def list_exiting() -> list[int]:
     for pid in list_pids():
         with contextlib.suppress(OSError, IndexError):
             fields = read_stat(pid)
-            if int(fields[FLAGS]) & _EXITING and (fields[0] != "Z" or int(fields[_THREADS]) > 1):
+            if int(fields[FLAGS]) & _EXITING and (fields[0] != "Z" or int(fields[THREADS]) > 1):
                 pids.append(pid)
     return pids
 
@@ -123,25 +129,40 @@ def list_exiting() -> list[int]:
 def is_ending(pid: int) -> bool:
     """Return whether a process has ended, or will as soon as it can."""
     try:
-        fields, status = read_stat(pid), read_record(f"/proc/{pid}/status")
+        fields, status = read_stat(pid), read_status(pid)
     except OSError:
         return True
-    pending = [
-        line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd", "ShdP"))
-    ]
-    return (
-        fields[0] in "ZX"
-        or bool(int(fields[FLAGS]) & _EXITING)
-        or any(int(signals, 16) & _KILLED for signals in pending)
-    )
+    is_killed = join_masks(status, "SigPnd", "ShdPnd") & _KILLED
+    return fields[STATE] in "ZX" or bool(int(fields[FLAGS]) & _EXITING or is_killed)
 
 
 def is_fork(pid: int) -> bool:
     """Return whether a process still runs its parent's program: an exec may be about to follow."""
+    return has_flag(pid, _NOT_EXECUTED)
+
+
+def has_flag(pid: int, flag: int) -> bool:
+    """Return whether a process is there, and has this PF_* flag of the kernel."""
     try:
-        return bool(int(read_stat(pid)[FLAGS]) & _NOT_EXECUTED)
+        return bool(int(read_stat(pid)[FLAGS]) & flag)
     except OSError:
         return False
+
+
+def state_of(pid: int) -> str:
+    """Return the letter for the state of a process or thread; X if it is gone."""
+    try:
+        return read_stat(pid)[STATE]
+    except (OSError, IndexError):
+        return "X"
+
+
+def find_start(pid: int) -> int:
+    """Return when a process began, as `start_of` does; 0 if it is gone."""
+    try:
+        return start_of(pid)
+    except (OSError, ValueError, IndexError):
+        return 0
 
 
 def start_of(pid: int) -> int:
@@ -178,3 +199,11 @@ def read_status(pid: int) -> dict[str, list[str]]:
     except OSError as error:
         raise ProcessLookupError(pid) from error
     return {key: value.split() for key, _, value in (line.partition(":") for line in lines)}
+
+
+def join_masks(status: Mapping[str, list[str]], *names: str) -> int:
+    """Return the union of these sets of signals or capabilities in a status."""
+    mask = 0
+    for name in names:
+        mask |= int(status[name][0], 16)
+    return mask

@@ -20,7 +20,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Word
 from ssi.node.base.caller import Caller, read_caller, read_memory
 from ssi.node.base.libc import syscall
-from ssi.node.base.smallfiles import read_record
+from ssi.node.base.processes import join_masks, read_status
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
@@ -279,8 +279,7 @@ def check(attempt: Attempt) -> None:
 
 def _read_capabilities(thread: int) -> int:
     """Return a local thread's permitted capabilities; raises OSError if the thread is gone."""
-    lines = read_record(f"/proc/{thread}/status").splitlines()
-    return next(int(line.split()[1], 16) for line in lines if line.startswith("CapPrm:"))
+    return join_masks(read_status(thread), "CapPrm")
 
 
 def _refuse_unknown() -> None:

@@ -20,7 +20,7 @@ from ssi.common.errors import SsiError
 from ssi.node.base import exits, faults
 from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import any_pid, origin_of
-from ssi.node.base.processes import start_of
+from ssi.node.base.processes import find_start, kill, start_of
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
@@ -97,7 +97,8 @@ class Bodies(Driver[Body]):
             client = self._stand_ins.client_of(body.parent)
             if job := client.job_of(body.job):
                 job = job[0], client.change_of(body.job) if job[1] is None else job[1]
-            self.apply(body, life.on_restart, job, exists=0 < body.start_time == _start(body.pid))
+            exists = 0 < body.start_time == find_start(body.pid)
+            self.apply(body, life.on_restart, job, exists=exists)
         self.follow(cluster)
 
     # -- effects ---------------------------------------------------------------------------------
@@ -125,7 +126,7 @@ class Bodies(Driver[Body]):
             case Do.HANG_UP:
                 self._then(self._hang_up(body), body, life.on_hung_up)
             case Do.KILL:
-                _kill(body.pid, signal.SIGKILL)
+                kill(body.pid)
             case Do.RELEASE:
                 self._stand_ins.client_of(body.parent).forget(body.job)
                 self._stand_ins.leave(body)
@@ -146,8 +147,8 @@ class Bodies(Driver[Body]):
             return
         await self._orphan(body)
         for pid in self._list_targets(body, from_terminal=True) if body.tty else ():
-            _kill(pid, signal.SIGHUP)
-            _kill(pid, signal.SIGCONT)
+            kill(pid, signal.SIGHUP)
+            kill(pid, signal.SIGCONT)
 
     async def _take_locks(self) -> None:
         """Take the flocks that a dead home has held, once for all its bodies."""
@@ -198,7 +199,7 @@ class Bodies(Driver[Body]):
     def expect_for_stand_in(self, new: Body, one: StandIn) -> Body:
         """Enter an arriving body that replaces its stand-in and takes the stand-in's children."""
         new = dataclasses.replace(
-            new, pid=one.pid, start_time=_start(one.pid), job=one.job, devices=one.devices,
+            new, pid=one.pid, start_time=find_start(one.pid), job=one.job, devices=one.devices,
             parent=one.parent,
         )  # fmt: skip
         body = self.expect(new if one.parent else new.do(Do.WATCH))
@@ -252,7 +253,7 @@ class Bodies(Driver[Body]):
     def begin(self, body: Body) -> None:
         """Mark the body as running, and start reporting its state to the ghost."""
         self._watch_below(body.pid)
-        self.apply(body, life.on_begin, _start(body.pid))
+        self.apply(body, life.on_begin, find_start(body.pid))
 
     async def find_started(self, pids: Sequence[int]) -> Body | None:
         """Return the first body among `pids`; a command runs before ssid hears of its start."""
@@ -353,16 +354,3 @@ class Bodies(Driver[Body]):
         """Record that one descriptor of this handle is closed."""
         if body := self._by_serial.get(handle >> FD_BITS):
             self.apply(body, life.on_close, handle & FD_MASK)
-
-
-def _start(pid: int) -> int:
-    """Return when a process began; 0 if it is gone."""
-    try:
-        return start_of(pid)
-    except (OSError, ValueError, IndexError):
-        return 0
-
-
-def _kill(pid: int, number: int) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, number)

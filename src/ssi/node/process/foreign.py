@@ -15,7 +15,7 @@ from ssi.common.errors import NodeLost
 from ssi.node.base import faults
 from ssi.node.base.caller import MAX_PID, read_caller, read_memory
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import start_of
+from ssi.node.base.processes import find_start
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -188,9 +188,7 @@ class Foreign:
         """Return whether the process that is meant has ended, and its PID is another's."""
         if not request.start_time or origin_of(request.pid) != self._locator.node:
             return False
-        with contextlib.suppress(OSError):
-            return start_of(request.pid) != request.start_time
-        return True
+        return find_start(request.pid) != request.start_time
 
     def is_here(self, call: HeldCall, pid: int) -> bool:
         """Return whether the kernel's own verdict is right: `pid` is the caller, or runs here.

@@ -13,13 +13,12 @@ import errno
 import itertools
 import os
 import secrets
-import signal
 from collections.abc import Callable, Iterable
 
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base import exits, faults
 from ssi.node.base.caller import MAX_PID, read_caller
-from ssi.node.base.processes import start_of
+from ssi.node.base.processes import kill, start_of
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
@@ -102,8 +101,7 @@ class Ghosts(Driver[Ghost]):
             case Do.WAKE | Do.RESUME:
                 wake(ghost.pid, quietly=effect is Do.WAKE)
             case Do.KILL if look(ghost) is not Sight.NOTHING:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(ghost.pid, signal.SIGKILL)
+                kill(ghost.pid)
             case Do.AWAIT_REAPED:
                 here = self._rpc.node
                 self._then(exits.wait_reaped(ghost.pid), ghost, lambda it: life.on_reaped(it, here))

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from ssi.common.errors import SsiError
 from ssi.node.base.caller import Pid
 from ssi.node.base.pids import origin_of, reserve
+from ssi.node.base.processes import list_pids
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
@@ -59,7 +60,7 @@ class Groups(Driver[Peer]):
         """Return the foreign groups and sessions of the processes here that have no ghost."""
         skipped = self._stand_ins.pids | {body.pid for body in self._bodies.all}
         numbers: set[int] = set()
-        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        for pid in list_pids():
             if origin_of(pid) and pid not in skipped:
                 with contextlib.suppress(ProcessLookupError):
                     numbers.update((os.getpgid(pid), os.getsid(pid)))

@@ -10,8 +10,7 @@ import signal
 from collections.abc import Collection
 
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import list_userland, read_stat
-from ssi.node.base.smallfiles import read_record
+from ssi.node.base.processes import join_masks, kill, list_userland, read_stat, read_status
 
 MOST_ANCESTORS = 32
 
@@ -42,11 +41,9 @@ def group_of(pid: int) -> int:
 def refuses(thread: int, number: int) -> bool:
     """Return whether a thread ignores or blocks a signal."""
     try:
-        text = read_record(f"/proc/{thread}/status")
-    except OSError:
+        mask = join_masks(read_status(thread), "SigBlk", "SigIgn")
+    except ProcessLookupError:
         return False
-    fields = {key: value for key, _, value in (line.partition(":") for line in text.splitlines())}
-    mask = int(fields["SigBlk"], 16) | int(fields["SigIgn"], 16)
     return bool(mask >> (number - 1) & 1)
 
 
@@ -102,6 +99,5 @@ def stop_for(thread: int, number: signal.Signals, spared: Collection[int]) -> in
         return errno.EIO
     for pid in list_group(group):
         if pid not in spared:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, number)
+            kill(pid, number)
     return errno.EINTR

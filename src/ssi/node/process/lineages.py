@@ -11,7 +11,6 @@ import contextlib
 import dataclasses
 import functools
 import logging
-import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated
@@ -19,7 +18,7 @@ from typing import Annotated
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid
 from ssi.node.base.marks import read_mark
-from ssi.node.base.processes import read_stat
+from ssi.node.base.processes import GROUP, SESSION, STATE, THREADS, kill, list_pids, read_stat
 from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -33,8 +32,6 @@ logger = logging.getLogger(__name__)
 ARRIVES_S = 20.0
 STEP_S = 0.05
 LONGEST_STEP_S = 1.0
-
-_STATE, _GROUP, _SESSION, _THREADS = 0, 2, 3, 17  # of /proc/PID/stat, counted behind the name
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -67,19 +64,19 @@ class SignalLineage(Request[Sequence[Pid]], kind="lineage-signal"):
 
 def _is_led(pid: int, leader: int) -> bool:
     fields = read_stat(pid)
-    return str(leader) in {fields[_GROUP], fields[_SESSION]}
+    return str(leader) in {fields[GROUP], fields[SESSION]}
 
 
 def _lives(pid: int) -> bool:
     """Return whether a process may still have its files open; a zombie may have further threads."""
     fields = read_stat(pid)
-    return fields[_STATE] not in "ZX" or int(fields[_THREADS]) > 1
+    return fields[STATE] not in "ZX" or int(fields[THREADS]) > 1
 
 
 def list_chosen(choice: Choice) -> list[int]:
     """Return the chosen processes of this node, including ghosts."""
     found = []
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+    for pid in list_pids():
         mark = read_mark(pid)
         if mark and choice.only_main and mark.main != pid:
             continue
@@ -105,8 +102,8 @@ class Lineages:
     def everywhere(self, choice: Choice) -> dict[int, Choice]:
         """Return `choice` for each node that may have processes of a lineage."""
         view = self._cluster.state.view
-        start_time = [node for node in view.alive if view.state_of(node) is not NodeState.COMINGUP]
-        return dict.fromkeys(start_time, choice)
+        nodes = [node for node in view.alive if view.state_of(node) is not NodeState.COMINGUP]
+        return dict.fromkeys(nodes, choice)
 
     async def locate(self, choice: Choice, pid: int) -> int | None:
         """Return the node on which process `pid` of a lineage runs; None if there is none."""
@@ -162,7 +159,6 @@ class Lineages:
         found = await self._list(request.choice)
         pids = found - (self._locator.hidden - self._locator.ghosts.pids)
         for pid in pids if request.number else ():
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, request.number)
-                os.kill(pid, signal.SIGCONT)  # a stopped process could not react
+            kill(pid, request.number)
+            kill(pid, signal.SIGCONT)  # a stopped process could not react
         return sorted(pids)

@@ -10,7 +10,7 @@ import struct
 from pathlib import Path
 
 from ssi.node.base.libc import syscall
-from ssi.node.base.processes import START, read_stat
+from ssi.node.base.processes import START, read_stat, state_of
 from ssi.node.process.lifecycle.ghost import Ghost, Sight
 from ssi.node.process.orders import OWN_SIGNAL
 
@@ -44,10 +44,7 @@ def _is_ghost(pid: int) -> bool:
 
 def is_stopped(pid: int) -> bool:
     """Return whether a process is there, and stopped."""
-    try:
-        return read_stat(pid)[0] == "T"
-    except (OSError, IndexError):
-        return False
+    return state_of(pid) == "T"
 
 
 def wake(pid: int, *, quietly: bool = True) -> None:

@@ -11,15 +11,14 @@ import select
 import signal
 from collections.abc import Awaitable, Callable, Collection
 
-from ssi.node.base.processes import count_ran_s, is_ending, read_stat, start_of
+from ssi.node.base.processes import count_ran_s, find_start, is_ending, read_stat, start_of
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.process.device import get_descriptor
+from ssi.node.process.waking import PROGRAM
 
 STILL_S = 120.0
 """A process that has used no CPU for so long makes no progress. The root may be blocked for a
 while during its recovery by other nodes."""
-
-GHOST = "/usr/bin/onnode"
 
 
 class Fate(enum.Enum):
@@ -124,14 +123,12 @@ def find_fate(pid: int, start_time: int) -> Fate:
     """Return the fate of the process with this PID and start time, once CRIU has let go."""
     try:
         program = os.readlink(f"/proc/{pid}/exe")
-        if start_of(pid) != start_time:
-            return Fate.GONE
-    except (OSError, ValueError, IndexError):
+    except OSError:
         return Fate.GONE
-    if is_ending(pid):
+    if find_start(pid) != start_time or is_ending(pid):
         return Fate.GONE
     # The program decides, not the memory: a reader of the memory may have to wait.
-    return Fate.GHOST if program.endswith(GHOST) else Fate.RUNS
+    return Fate.GHOST if program.endswith(PROGRAM) else Fate.RUNS
 
 
 class CriuKilled(CannotMove):

@@ -17,14 +17,13 @@ import fcntl
 import itertools
 import os
 import re
-import signal
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid
-from ssi.node.base.processes import is_ending
+from ssi.node.base.processes import is_ending, kill
 from ssi.node.base.smallfiles import read_bytes, read_record, read_text
 from ssi.node.base.waiting import STEP_S
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -127,8 +126,7 @@ def list_takers(move: str) -> list[int]:
 def end_takers(move: str) -> None:
     """Kill the processes that a move's CRIU has left behind."""
     for pid in list_takers(move):
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
+        kill(pid)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -11,12 +11,12 @@ import functools
 import logging
 import os
 import shutil
-import signal
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base import faults
 from ssi.node.base.pids import any_pid
+from ssi.node.base.processes import kill
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread
 from ssi.node.cluster.ics import landing
@@ -293,8 +293,7 @@ class Arrivals:
     async def _end_body(self, body: Body) -> None:
         """Kill and drop a body that will not run here."""
         if body.pid and body.status is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(body.pid, signal.SIGKILL)
+            kill(body.pid)
             await self._bodies.wait_end(body)
         self._bodies.apply(body, on_drop)
 

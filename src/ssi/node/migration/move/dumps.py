@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ssi.node.base import faults
-from ssi.node.base.processes import URGENT, read_status, reap, start_of
+from ssi.node.base.processes import URGENT, find_start, read_status, reap
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
@@ -172,10 +172,9 @@ class Dumps:
 
     def load(self, pid: int, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
         """Have CRIU be loaded, and do nothing to a process yet; raises ProcessLookupError."""
-        try:
-            start_time = start_of(pid)
-        except OSError as error:
-            raise ProcessLookupError(pid) from error
+        start_time = find_start(pid)
+        if not start_time:
+            raise ProcessLookupError(pid)
         move = secrets.token_hex(8)
         directory = DIRECTORY / move
         directory.mkdir(mode=0o700, parents=True)

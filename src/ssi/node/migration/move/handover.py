@@ -8,14 +8,13 @@ import contextlib
 import errno
 import logging
 import os
-import signal
 import socket
 from collections.abc import Awaitable, Callable, Collection
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base import faults
 from ssi.node.base.pids import origin_of
-from ssi.node.base.processes import read_stat
+from ssi.node.base.processes import kill, read_stat
 from ssi.node.cluster.ics.ics import Stream
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import Answer, Verdict
@@ -303,8 +302,7 @@ class Handover:
         if departure.body:
             # The ghost has been told: the process goes on at the target in any case.
             if fate not in {Fate.GONE, Fate.GHOST}:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(departure.pid, signal.SIGKILL)
+                kill(departure.pid)
             return 0
         return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
 

@@ -27,7 +27,13 @@ from pathlib import Path
 from ssi.node.base import features, marks
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
-from ssi.node.base.processes import FLAGS, is_ending, list_pids, read_stat, read_status
+from ssi.node.base.processes import (
+    has_flag,
+    is_ending,
+    join_masks,
+    list_pids,
+    read_status,
+)
 from ssi.node.base.smallfiles import read_bytes, read_record
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics
@@ -163,7 +169,7 @@ class Obstacles(Inspector):
         return found
 
     def _inspect(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
-        if pid < RANGE or _is_kernels(pid):
+        if pid < RANGE or has_flag(pid, _KERNEL_THREAD):
             return [f"the process belongs to node{self._locator.node} alone"]
         own = {name: {_inode(f"/proc/self/ns/{name}")} for name in NAMESPACES}
         mounts = {USERLAND.stat().st_ino}
@@ -235,7 +241,7 @@ def find_lost(pid: int) -> str:
 
     Raises ProcessLookupError.
     """
-    bounds = int(read_status(pid)["CapBnd"][0], 16)
+    bounds = join_masks(read_status(pid), "CapBnd")
     return ", ".join(name for number, name in CAPABILITIES.items() if not bounds >> number & 1)
 
 
@@ -269,12 +275,6 @@ def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
 
 def _inode(path: str) -> int:
     return Path(path).stat().st_ino
-
-
-def _is_kernels(pid: int) -> bool:
-    with contextlib.suppress(OSError):
-        return bool(int(read_stat(pid)[FLAGS]) & _KERNEL_THREAD)
-    return False
 
 
 def _find_surroundings(pid: int, usual: Usual) -> Iterator[str]:
@@ -335,7 +335,7 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
         yield f"process {tracer} traces this process"
     elif fields["State"][0] == "T" and (name := _FOR_THE_TERMINAL.get(find_stop(pid))):
         yield f"the process was stopped by {name} and waits for its turn at the terminal"
-    if any(int(fields[name][0], 16) >> signal.SIGTRAP - 1 & 1 for name in ("SigPnd", "ShdPnd")):
+    if join_masks(fields, "SigPnd", "ShdPnd") >> (signal.SIGTRAP - 1) & 1:
         yield "the process has a pending SIGTRAP"
     yield from semaphores.find_obstacles(pid)
     # A kernel without our patch does not tell (image/kernel/patches/proc-tracing.patch).

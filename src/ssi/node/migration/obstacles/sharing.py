@@ -16,9 +16,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ssi.node.base.processes import PARENT, read_stat
 from ssi.node.base.smallfiles import read_bytes
 from ssi.node.process.descriptors import SAME_FILE, OpenFiles, compare, list_open, list_others
+from ssi.node.process.jobcontrol import parent_of
 
 SETTLE_S = 0.1
 """A child has all of its parent's objects until it has run another program."""
@@ -63,10 +63,7 @@ def _is_stranger(other: int, pid: int) -> bool:
     A process that starts programs without a pause has a new child at each look. That child has had
     no time for its exec, and counts only if it still shares when the process is frozen.
     """
-    try:
-        return int(read_stat(other)[PARENT]) != pid
-    except OSError:
-        return False
+    return parent_of(other) not in {0, pid}
 
 
 def _inspect(pid: int) -> Iterator[tuple[str, int]]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import os
 
-from ssi.node.base.processes import read_stat
+from ssi.node.base.processes import state_of
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_until
 
@@ -28,12 +28,9 @@ async def find_obstacles(pid: int) -> list[str]:
 
 def _list_states(pid: int) -> dict[int, str]:
     """Return the states of all threads, as /proc has them; of none if the process is gone."""
-    states = {}
     with contextlib.suppress(OSError):
-        for name in os.listdir(f"/proc/{pid}/task"):
-            with contextlib.suppress(OSError):
-                states[int(name)] = read_stat(int(name))[0]
-    return states
+        return {thread: state_of(thread) for thread in map(int, os.listdir(f"/proc/{pid}/task"))}
+    return {}
 
 
 def has_lost_first(pid: int) -> bool:

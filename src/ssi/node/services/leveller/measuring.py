@@ -10,7 +10,7 @@ import time
 from collections.abc import Collection
 
 from ssi.node.base.pids import RANGE
-from ssi.node.base.processes import HZ, PAGES, STATE, count_ran_s, list_pids, read_stat
+from ssi.node.base.processes import HZ, PAGES, STATE, count_ran_s, list_pids, state_of
 from ssi.node.base.smallfiles import read_text
 from ssi.node.services.leveller.choice import YOUNG_S, Job, Load
 
@@ -92,10 +92,7 @@ def parse_busy(text: str) -> tuple[int, int]:
 
 def has_ended(pid: int) -> bool:
     """Return whether a process has ended, even if its parent has not reaped it."""
-    try:
-        return read_stat(pid)[STATE] in "ZX"
-    except OSError:
-        return True
+    return state_of(pid) in "ZX"
 
 
 class Meter:
