@@ -11,6 +11,7 @@ import ctypes
 import dataclasses
 import enum
 import errno
+import functools
 import os
 import resource
 import struct
@@ -23,7 +24,7 @@ from ssi.node.base.libc import syscall
 from ssi.node.base.processes import join_masks, read_status
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.process.foreign import Foreign
-from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.inquiries import Inquiry, Reply, reply_to
 from ssi.node.process.listener import CONTINUE, HeldCall, Verdict, as_int
 
 LIMITS = 16
@@ -108,8 +109,6 @@ LAYOUTS: Mapping[str, Layout] = {
     "sched_getattr": Layout(315, (Role.PID, Role.TAKEN, Role.VALUE, Role.FLAGS)),
 }
 
-_NAMES = {layout.number: name for name, layout in LAYOUTS.items()}
-
 
 class Attempt(Inquiry, kind="attribute"):
     """A caller's system call on a process of this node."""
@@ -134,12 +133,11 @@ class Attributes:
 
     def __init__(self, foreign: Foreign, ics: Ics) -> None:
         self._foreign = foreign
-        for layout in LAYOUTS.values():
-            foreign.judges[layout.number] = self._judge
+        for name, layout in LAYOUTS.items():
+            foreign.judges[layout.number] = functools.partial(self._judge, name)
         ics.serve(Attempt.answered_by(foreign.pass_on(self._answer)))
 
-    async def _judge(self, call: HeldCall) -> Verdict:
-        name = _NAMES[call.number]
+    async def _judge(self, name: str, call: HeldCall) -> Verdict:
         layout = LAYOUTS[name]
         pid = as_int(layout.read(call, Role.PID))
         # The kernel gives its own error for a negative PID.
@@ -162,14 +160,7 @@ class Attributes:
         return Verdict(reply.result, written=(target, taken) if target else None)
 
     async def _answer(self, attempt: Attempt) -> Reply:
-        try:
-            check(attempt)
-            result, taken = _make(attempt)
-        except ProcessLookupError:
-            return NOBODY
-        except OSError as error:
-            return Reply(error.errno or errno.EIO)
-        return Reply(result=result, data=taken)
+        return reply_to(lambda: _make(attempt))
 
 
 def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
@@ -187,8 +178,9 @@ def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
     return (head + given[4 : ATTRIBUTES.size]).ljust(ATTRIBUTES.size, b"\0")
 
 
-def _make(attempt: Attempt) -> tuple[int, bytes]:
-    """Make the call; return its result, and the bytes it wrote. Raises OSError."""
+def _make(attempt: Attempt) -> Reply:
+    """Make a permitted call; return its result, and the bytes it wrote. Raises OSError."""
+    check(attempt)
     layout = LAYOUTS[attempt.name]
     size = layout.size_for(attempt.value)
     taken = ctypes.create_string_buffer(size) if attempt.takes and size else None
@@ -201,7 +193,7 @@ def _make(attempt: Attempt) -> tuple[int, bytes]:
     arguments = [values[what] if isinstance(what, Role) else what for what in layout.arguments]
     result = syscall(layout.number, *arguments)
     # sched_getaffinity returns the length written; the other calls fill the whole buffer.
-    return result, taken.raw[: result or None] if taken else b""
+    return Reply(result=result, data=taken.raw[: result or None] if taken else b"")
 
 
 # -- the kernel's rules --------------------------------------------------------------------------

@@ -21,7 +21,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
-from ssi.node.process.inquiries import NOBODY, About, Inquiry, Reply, Signal, reply_to
+from ssi.node.process.inquiries import NOBODY, About, Inquiry, Refusal, Reply, Signal, reply_to
 from ssi.node.process.jobcontrol import group_of, list_group, list_people, session_of
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 from ssi.node.process.location import Locator
@@ -38,9 +38,6 @@ S = TypeVar("S", bound=Signal)
 # x86-64
 KILL, TKILL, TGKILL, SIGQUEUE, TGSIGQUEUE = 62, 200, 234, 129, 297
 GETPGID, GETSID, GETPRIORITY, SETPRIORITY = 121, 124, 140, 141
-
-PRIO_PROCESS = 0
-
 
 QUESTIONS: Mapping[About, Callable[[int], int]] = {
     "pgid": os.getpgid,
@@ -129,7 +126,10 @@ class Foreign:
     def pass_on(
         self, answer: Callable[[R], Awaitable[Reply]]
     ) -> Callable[[R, Call], Awaitable[Reply]]:
-        """Return a handler that answers a request about a process, or asks the body's node."""
+        """Return a handler that answers a request about a process, or asks the body's node.
+
+        `answer` may raise ProcessLookupError or Refusal.
+        """
 
         async def pass_on(request: R, _: Call) -> Reply:
             if isinstance(request, Signal) and self._is_another(request):
@@ -146,7 +146,13 @@ class Foreign:
                 return TAKEN if there.error == errno.ESRCH and type(request) is Signal else there
             if self._locator.only_holds_pid(request.pid):
                 return NOBODY
-            return dataclasses.replace(await answer(request), node=self._locator.node)
+            try:
+                reply = await answer(request)
+            except ProcessLookupError:
+                reply = NOBODY
+            except Refusal as error:
+                reply = Reply(error.number, text=str(error))
+            return dataclasses.replace(reply, node=self._locator.node)
 
         return pass_on
 
@@ -389,17 +395,17 @@ class Foreign:
         return await self._ask(inquiries.GetProperty(pid, what))
 
     async def _answer_about(self, request: inquiries.GetProperty) -> Reply:
-        return reply_to(lambda: QUESTIONS[request.what](request.pid))
+        return reply_to(lambda: Reply(result=QUESTIONS[request.what](request.pid)))
 
     async def _getpriority(self, call: HeldCall) -> Verdict:
         # A group's or a user's processes are looked for here only.
-        if call.int_at(0) != PRIO_PROCESS:
+        if call.int_at(0) != os.PRIO_PROCESS:
             return CONTINUE
         return await self._ask_about(call, 1, "priority")
 
     async def _setpriority(self, call: HeldCall) -> Verdict:
         which, pid, nice = (call.int_at(index) for index in range(3))
-        if which != PRIO_PROCESS or pid < 0 or self.is_here(call, pid):
+        if which != os.PRIO_PROCESS or pid < 0 or self.is_here(call, pid):
             return CONTINUE
         caller = read_caller(call.thread)
         return await self._ask(inquiries.Renice(pid, max(-20, min(19, nice)), caller))

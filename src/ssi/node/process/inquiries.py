@@ -7,6 +7,7 @@ import errno
 from collections.abc import Callable, Sequence
 from typing import Annotated, Literal
 
+from ssi.common.errors import SsiError
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Errno, Natural, Record
 from ssi.node.base.caller import Caller, Pid, PidOrZero
@@ -46,10 +47,19 @@ class Reply(Record):
 NOBODY = Reply(errno.ESRCH)
 
 
-def reply_to(action: Callable[[], int | None]) -> Reply:
-    """Return the result or the error of `action`."""
+class Refusal(SsiError):
+    """The node of a process does not do what is asked; the reply has the errno and the reason."""
+
+    def __init__(self, message: str, *, hint: str | None = None, number: int = errno.EIO) -> None:
+        """`number` is the errno that a writer of /proc/PID/goto receives."""
+        super().__init__(message, hint=hint)
+        self.number = number
+
+
+def reply_to(action: Callable[[], Reply | None]) -> Reply:
+    """Return the reply or the error of `action`."""
     try:
-        return Reply(result=action() or 0)
+        return action() or Reply()
     except ProcessLookupError:
         return NOBODY
     except OSError as error:

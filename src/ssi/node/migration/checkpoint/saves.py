@@ -16,7 +16,7 @@ import os
 import platform
 import secrets
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from ssi.common import wire
@@ -38,8 +38,9 @@ from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity, transfer
 from ssi.node.migration.memory.pagers import count_pages
 from ssi.node.migration.move.dumps import STAYS, Dump, Dumps
-from ssi.node.migration.obstacles.obstacles import Inspector, ListObstacles, Obstacles
+from ssi.node.migration.obstacles.obstacles import ListObstacles, Obstacles, ask_about
 from ssi.node.process.foreign import Foreign
+from ssi.node.process.inquiries import Reply
 from ssi.node.process.location import Locator
 
 ANSWER_S = 600.0
@@ -117,18 +118,29 @@ class Taken:
         await self.stream.answer()
 
 
-class Saves(Inspector):
+class Saves:
     """The saves of this node, and the obstacles to saving a process."""
 
     def __init__(
         self, foreign: Foreign, locator: Locator, dumps: Dumps, obstacles: Obstacles, ics: Ics
     ) -> None:
-        super().__init__(ListSaveObstacles, check_owner, self._find, foreign, ics)
+        self._foreign = foreign
         self._locator = locator
         self._dumps = dumps
         self._obstacles = obstacles
         self._ics = ics
-        ics.serve(Save.answered_by(self._answer_save))
+        ics.serve(
+            Save.answered_by(self._answer_save),
+            ListSaveObstacles.answered_by(foreign.pass_on(self._answer_obstacles)),
+        )
+
+    async def ask(self, pid: int, caller: Caller) -> Sequence[str]:
+        """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
+        return (await ask_about(self._foreign, ListSaveObstacles(pid, caller))).obstacles
+
+    async def _answer_obstacles(self, request: ListSaveObstacles) -> Reply:
+        check_owner(request.pid, request.caller)
+        return Reply(obstacles=await self._find(request.pid))
 
     async def _find(self, pid: int, tracer: int = 0) -> list[str]:
         """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove."""

@@ -15,11 +15,11 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-from ssi.common.errors import SsiError
 from ssi.node.base.processes import URGENT, start_process
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.migration.criu.rewrite import find_port
 from ssi.node.porter.program import close_all
+from ssi.node.process.inquiries import Refusal
 from ssi.node.userland.launcher import Program
 from ssi.node.userland.root import SYSROOT, USERLAND
 
@@ -80,16 +80,10 @@ IMAGES = 3
 """CRIU's descriptor of the images' directory, which is outside CRIU's mount namespace."""
 
 
-class CannotMove(SsiError):
+class CannotMove(Refusal):
     """The process stays where it is."""
 
     code = "cannot-move"
-    exit_status = 1
-
-    def __init__(self, message: str, *, hint: str | None = None, number: int = errno.EIO) -> None:
-        """`number` is the errno that a writer of /proc/PID/goto receives."""
-        super().__init__(message, hint=hint)
-        self.number = number
 
 
 class Changed(CannotMove):

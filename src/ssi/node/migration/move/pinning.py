@@ -44,10 +44,8 @@ class Pinning:
         try:
             check_right(request.pid, request.caller)
             (self._pin if request.pinned else self._unpin)(request.pid)
-        except (ProcessLookupError, FileNotFoundError):
+        except FileNotFoundError:
             return NOBODY
-        except CannotMove as error:
-            return Reply(error.number, text=str(error))
         return Reply()
 
     def _pin(self, pid: int) -> None:

@@ -21,7 +21,7 @@ import socket
 import stat
 import threading
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ssi.node.base import features, marks
@@ -55,9 +55,10 @@ from ssi.node.process.descriptors import SHARED_MEMORY, find_sharers, is_on_root
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.holding import find_stop
-from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.location import Locator
 from ssi.node.process.pins import BY_ONNODE, find_pin
+from ssi.node.process.signals import may_send
 from ssi.node.userland.root import SYSROOT, USERLAND
 
 STILL_S = 5
@@ -108,43 +109,24 @@ class ListObstacles(Inquiry, kind="obstacles"):
     caller: Caller
 
 
-class Inspector:
-    """The request for the obstacles of a process on any node, and this node's answer."""
-
-    def __init__(
-        self, kind: type[ListObstacles], check: Callable[[int, Caller], None],
-        find: Callable[[int], Awaitable[list[str]]], foreign: Foreign, ics: Ics,
-    ) -> None:  # fmt: skip
-        """`check` and `find` are given the PID, and raise ProcessLookupError or CannotMove."""
-        self._kind = kind
-        self._check = check
-        self._find = find
-        self._foreign = foreign
-        ics.serve(kind.answered_by(foreign.pass_on(self._answer)))
-
-    async def ask(self, pid: int, caller: Caller) -> list[str]:
-        """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
-        return [*(await ask_about(self._foreign, self._kind(pid, caller))).obstacles]
-
-    async def _answer(self, request: ListObstacles) -> Reply:
-        try:
-            self._check(request.pid, request.caller)
-            return Reply(obstacles=await self._find(request.pid))
-        except ProcessLookupError:
-            return NOBODY
-        except CannotMove as error:
-            return Reply(error.number, text=str(error))
-
-
-class Obstacles(Inspector):
+class Obstacles:
     """The obstacles to moves."""
 
     def __init__(
         self, locator: Locator, foreign: Foreign, connections: Connections, ics: Ics
     ) -> None:
-        super().__init__(ListObstacles, check_right, self.find, foreign, ics)
+        self._foreign = foreign
         self._locator = locator
         self._connections = connections
+        ics.serve(ListObstacles.answered_by(foreign.pass_on(self._answer)))
+
+    async def ask(self, pid: int, caller: Caller) -> Sequence[str]:
+        """Return the obstacles of a process on any node; raises CannotMove if the inquiry fails."""
+        return (await ask_about(self._foreign, ListObstacles(pid, caller))).obstacles
+
+    async def _answer(self, request: ListObstacles) -> Reply:
+        check_right(request.pid, request.caller)
+        return Reply(obstacles=await self.find(request.pid))
 
     async def find(self, pid: int, *, to_leave: bool = True, tracer: int = 0) -> list[str]:
         """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove.
@@ -230,9 +212,7 @@ def raise_refusal(pid: int, reply: Reply) -> None:
 
 def check_right(pid: int, caller: Caller) -> None:
     """Raise CannotMove unless `caller` may signal the process; raises ProcessLookupError."""
-    target = read_caller(pid)
-    real, effective, _ = caller.uids
-    if effective and not {real, effective} & {target.uids[0], target.uids[2]}:
+    if not may_send(0, caller, read_caller(pid), same_session=False):
         raise CannotMove("the process is not yours", number=errno.EPERM)
 
 

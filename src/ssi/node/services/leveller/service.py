@@ -26,7 +26,7 @@ from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.members import put_in_order
 from ssi.node.migration.obstacles.obstacles import ask_about, check_right
 from ssi.node.migration.space import ProcessSpace
-from ssi.node.process.inquiries import NOBODY, Inquiry, Reply
+from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Job, Load, Move
@@ -374,17 +374,12 @@ class Leveller:
 
     async def _answer_why(self, request: Explain) -> Reply:
         pid = request.pid
-        try:
-            check_right(pid, request.caller)
-            if arrival := self._arrivals.get(pid):
-                found = await self._find_obstacles(pid)
-                stays = f"; now {explain_obstacles(found)}" if found else ""
-                return Reply(result=1, text=arrival.why + stays)
-            return Reply(text=explain_stay(await self._find_standing(pid), self._list_allowed()))
-        except ProcessLookupError:
-            return NOBODY
-        except CannotMove as error:
-            return Reply(error.number, text=str(error))
+        check_right(pid, request.caller)
+        if arrival := self._arrivals.get(pid):
+            found = await self._find_obstacles(pid)
+            stays = f"; now {explain_obstacles(found)}" if found else ""
+            return Reply(result=1, text=arrival.why + stays)
+        return Reply(text=explain_stay(await self._find_standing(pid), self._list_allowed()))
 
     def _list_allowed(self) -> Mapping[int, Load]:
         setting = find_setting(self._cluster)
