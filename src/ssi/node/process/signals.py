@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import dataclasses
 import errno
 import os
@@ -14,6 +13,7 @@ from typing import Annotated
 
 from ssi.node.base.caller import Caller, Pid, PidOrZero, read_caller
 from ssi.node.base.libc import syscall
+from ssi.node.base.smallfiles import closing_fd
 
 INFO_SIZE = 128
 """The size of the kernel's siginfo."""
@@ -44,12 +44,11 @@ class Sending:
     caller: Caller
 
 
-def make_info(number: int, caller: Caller) -> bytes:
-    """Return the siginfo of a plain kill.
-
-    Only the kernel may set SI_USER for another sender; the sender's PID and user are right.
-    """
-    return _INFO.pack(number, 0, QUEUED, 0, caller.pid, caller.uids[0], 0).ljust(INFO_SIZE, b"\0")
+def make_info(
+    number: int, sender: int, uid: int, value: int = 0, *, code: int = QUEUED, error: int = 0
+) -> bytes:
+    """Return a siginfo."""
+    return _INFO.pack(number, error, code, 0, sender, uid, value).ljust(INFO_SIZE, b"\0")
 
 
 def may_send(number: int, caller: Caller, target: Caller, *, same_session: bool) -> bool:
@@ -71,25 +70,18 @@ def send(sending: Sending, *, session: int = 0) -> None:
             raise ProcessLookupError(errno.ESRCH, "no such process")
         sending = dataclasses.replace(sending, pid=process)
     # Use a pidfd: the PID may belong to another process a moment later.
-    fd = os.pidfd_open(sending.pid)
-    try:
+    with closing_fd(os.pidfd_open(sending.pid)) as fd:
         _check(sending, session)
         if sending.number:
             _deliver(fd, sending)
-    finally:
-        os.close(fd)
 
 
 def deliver(
     pid: int, number: int, sender: int, uid: int, value: int, *, code: int = QUEUED
 ) -> None:
     """Forward a signal that another process received, with its siginfo; raises OSError."""
-    fd = os.pidfd_open(pid)
-    try:
-        info = _INFO.pack(number, 0, code, 0, sender, uid, value).ljust(INFO_SIZE, b"\0")
-        syscall(SEND, fd, number, info, 0)
-    finally:
-        os.close(fd)
+    with closing_fd(os.pidfd_open(pid)) as fd:
+        syscall(SEND, fd, number, make_info(number, sender, uid, value, code=code), 0)
 
 
 def _check(sending: Sending, session: int) -> None:
@@ -102,13 +94,12 @@ def _check(sending: Sending, session: int) -> None:
 
 
 def _deliver(fd: int, sending: Sending) -> None:
-    info = ctypes.create_string_buffer(
+    if sending.info:
         # The sender need not have filled in the number.
-        _NUMBER.pack(sending.number) + sending.info[_NUMBER.size :]
-        if sending.info
-        else make_info(sending.number, sending.caller),
-        INFO_SIZE,
-    )
+        info = _NUMBER.pack(sending.number) + sending.info[_NUMBER.size :]
+    else:
+        # Only the kernel may set SI_USER for another sender; the sender's PID and user are right.
+        info = make_info(sending.number, sending.caller.pid, sending.caller.uids[0])
     if sending.thread:
         syscall(SEND_TO_THREAD, sending.pid, sending.thread, sending.number, info)
     else:

@@ -6,18 +6,16 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-import struct
 from pathlib import Path
 
 from ssi.node.base.libc import syscall
 from ssi.node.base.processes import START, read_stat, state_of
 from ssi.node.process.lifecycle.ghost import Ghost, Sight
 from ssi.node.process.orders import OWN_SIGNAL
+from ssi.node.process.signals import make_info
 
 PROGRAM = "/usr/bin/onnode"
 _QUEUEINFO = 129  # x86-64
-_INFO = struct.Struct("=iii4xIIi")
-INFO_SIZE = 128
 _QUIETLY = 0x551
 """The si_errno of a SIGCONT that the parent does not hear of (continue-quietly.patch)."""
 
@@ -49,6 +47,6 @@ def is_stopped(pid: int) -> bool:
 
 def wake(pid: int, *, quietly: bool = True) -> None:
     """Send a SIGCONT that the ghost does not forward; `quietly` the parent hears nothing of it."""
-    info = _INFO.pack(signal.SIGCONT, _QUIETLY if quietly else 0, -1, os.getpid(), 0, OWN_SIGNAL)
+    info = make_info(signal.SIGCONT, os.getpid(), 0, OWN_SIGNAL, error=_QUIETLY if quietly else 0)
     with contextlib.suppress(ProcessLookupError):
-        syscall(_QUEUEINFO, pid, signal.SIGCONT, info.ljust(INFO_SIZE, b"\0"))
+        syscall(_QUEUEINFO, pid, signal.SIGCONT, info)

@@ -13,7 +13,6 @@ import itertools
 import os
 import resource
 import signal
-import struct
 import time
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
@@ -23,6 +22,7 @@ from ssi.node.base.smallfiles import write_bytes
 from ssi.node.migration.criu import waits
 from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
 from ssi.node.migration.criu.images import Fields, Image, edit, read
+from ssi.node.process.signals import make_info
 
 _TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
 _SECCOMP = 11, 12
@@ -43,7 +43,6 @@ FD_ID, _FD_TYPE, FD = 1, 3, 4
 _PID, _GROUP, _SESSION = 1, 3, 4
 
 _CLD_EXITED, _CLD_KILLED = 1, 2
-_SIGINFO, _SIGINFO_SIZE = struct.Struct("=iii4xiIi"), 128
 
 _WIPED = b"wf"
 _MAPPINGS, _START, _ADVICE = 14, 1, 9
@@ -154,7 +153,7 @@ def add_child_signal(directory: Path, pid: int, uid: int, status: int) -> None:
     killed = os.WIFSIGNALED(status)
     code = _CLD_KILLED if killed else _CLD_EXITED
     ended = os.WTERMSIG(status) if killed else os.WEXITSTATUS(status)
-    info = _SIGINFO.pack(signal.SIGCHLD, 0, code, pid, uid, ended).ljust(_SIGINFO_SIZE, b"\0")
+    info = make_info(signal.SIGCHLD, pid, uid, ended, code=code)
     for core in edit(directory, "core-*.img"):
         for task in core.inner(_TASK):
             pending = Fields(task.text(_TASK_PENDING))
