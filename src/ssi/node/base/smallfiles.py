@@ -40,12 +40,9 @@ def on_failure(undo: Callable[[], None]) -> Iterator[None]:
 
 def read_bytes(path: str | os.PathLike[str]) -> bytes:
     """Return the contents of a file; raises OSError."""
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(path, os.O_RDONLY | os.O_CLOEXEC)) as fd:
         # Files of /proc come in pieces, and do not know how long they are.
         return b"".join(iter(lambda: os.read(fd, _AT_ONCE), b""))
-    finally:
-        os.close(fd)
 
 
 def read_record(path: str | os.PathLike[str]) -> str:
@@ -53,11 +50,8 @@ def read_record(path: str | os.PathLike[str]) -> str:
 
     Raises OSError. For other files the single read returns only a part.
     """
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(path, os.O_RDONLY | os.O_CLOEXEC)) as fd:
         return os.read(fd, _AT_ONCE).decode(errors="replace")
-    finally:
-        os.close(fd)
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
@@ -68,13 +62,10 @@ def read_text(path: str | os.PathLike[str]) -> str:
 def write_bytes(path: str | os.PathLike[str], data: bytes, flags: int = os.O_TRUNC) -> None:
     """Write `data` as a file's whole contents; with O_EXCL the file must be new. Raises OSError."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | flags, _MODE)
-    try:
-        with memoryview(data) as view:
-            written = 0
-            while written < len(view):
-                written += os.write(fd, view[written:])
-    finally:
-        os.close(fd)
+    with closing_fd(fd), memoryview(data) as view:
+        written = 0
+        while written < len(view):
+            written += os.write(fd, view[written:])
 
 
 def read_line(path: str | os.PathLike[str]) -> str:

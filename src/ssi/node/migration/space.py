@@ -7,6 +7,7 @@ import asyncio
 import logging
 
 from ssi.node.base.settings import Settings
+from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.rpc import Rpc
@@ -95,10 +96,7 @@ class ProcessSpace:
         """
         group.create_task(self.launcher.run())
         group.create_task(self._run())
-        try:
-            async with asyncio.timeout(KNOWN_S):
-                await self._known.wait()
-        except TimeoutError:
+        if not await wait_at_most(KNOWN_S, self._known.wait()):
             logger.warning("a node does not answer: processes of this node may run there unknown")
 
     @property

@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 
 from ssi.common import frames
 from ssi.common.errors import ProtocolError
+from ssi.node.base.smallfiles import closing_fd, on_failure
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
@@ -69,20 +70,16 @@ class Births:
         session = parent if program.session else request.session
         fds: dict[int, int] = {}
         try:
-            above = await self._bodies.place(body, [parent], session, program.group)
-            if above.is_for_visitors:
-                program = dataclasses.replace(program, session=True, group=LEADS)
-            await self._open_all(body, descriptors, fds)
-            await self._bodies.run_program(body, program, fds)
+            with on_failure(lambda: self._bodies.apply(body, on_drop)):
+                above = await self._bodies.place(body, [parent], session, program.group)
+                if above.is_for_visitors:
+                    program = dataclasses.replace(program, session=True, group=LEADS)
+                await self._open_all(body, descriptors, fds)
+                await self._bodies.run_program(body, program, fds)
         except OSError as error:
-            self._bodies.apply(body, on_drop)
             return StartFailure(error.errno or errno.EIO, str(error.filename or ""))
         except Unanswered:
-            self._bodies.apply(body, on_drop)
             return StartFailure(errno.EOWNERDEAD, "")
-        except BaseException:
-            self._bodies.apply(body, on_drop)
-            raise
         finally:
             if any(one.inode for one in descriptors):
                 # By a thread: the root may stand still until this daemon has had a node fenced.
@@ -110,11 +107,8 @@ class Births:
                 fds[one.fd] = fds[one.same_as]
             elif one.position:
                 # The ghost locks the file, for all processes that have it open there.
-                locker = await asyncio.to_thread(self._use_ghost(body, one))
-                try:
+                with closing_fd(await asyncio.to_thread(self._use_ghost(body, one))) as locker:
                     flocks.lock_by(fds[one.fd], locker)
-                finally:
-                    os.close(locker)
 
     def _use_ghost(self, body: Body, one: Descriptor) -> Callable[[], int]:
         """Return a function that opens the remote device for one of the ghost's descriptors."""
@@ -127,11 +121,8 @@ class Births:
 def _open_each(openers: Sequence[Callable[[], int]]) -> list[int]:
     """Return the descriptors that `openers` open; close them all if an opener fails."""
     opened: list[int] = []
-    try:
+    with on_failure(lambda: close_all(opened)):
         opened.extend(opener() for opener in openers)
-    except BaseException:
-        close_all(opened)
-        raise
     return opened
 
 

@@ -60,7 +60,7 @@ class Bodies(Driver[Body]):
         self._by_serial = {body.serial: body for body in self}
         self._last = max([time.clock_gettime_ns(time.CLOCK_BOOTTIME) // MILLION, *self._by_serial])
         """The highest serial number: no earlier ssid gave more than one number a millisecond."""
-        self._delivered: dict[tuple[str, int], None] = {}
+        self._delivered: collections.deque[tuple[str, int]] = collections.deque(maxlen=REMEMBERED)
         """The signals already delivered, so that ssid delivers no signal twice."""
         self.killed: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
         """The IDs of killed ghosts, whose request for a start may still be on its way."""
@@ -281,9 +281,7 @@ class Bodies(Driver[Body]):
         body, got = await self._find_settled(request.id, call), request.signal
         once = request.id, request.once
         if body and once not in self._delivered:
-            self._delivered[once] = None
-            while len(self._delivered) > REMEMBERED:
-                self._delivered.pop(next(iter(self._delivered)))
+            self._delivered.append(once)
             for pid in self._list_targets(body, from_terminal=got.code == FROM_KERNEL):
                 with contextlib.suppress(OSError):
                     deliver(pid, got.number, got.pid, got.uid, got.value)

@@ -24,7 +24,7 @@ from ssi.common.wire import Natural
 from ssi.node.base.libc import syscall
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
-from ssi.node.base.smallfiles import read_record
+from ssi.node.base.smallfiles import on_failure, read_record
 from ssi.node.process import positions
 from ssi.node.userland.root import SYSROOT
 
@@ -44,10 +44,9 @@ KEPT_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_NONBLOCK | os.O_DIRECTORY | os.O_
 SHARED_MEMORY = "/dev/shm/"
 """On the root, and the same on all nodes (make-userland)."""
 
-MEMORY = frozenset(os.makedev(1, minor) for minor in (3, 5, 7, 8, 9))
-"""null, zero, full, random, urandom: alike on all nodes."""
-
-_NAMES = {3: "null", 5: "zero", 7: "full", 8: "random", 9: "urandom"}
+_MINORS = {"null": 3, "zero": 5, "full": 7, "random": 8, "urandom": 9}
+MEMORY = {os.makedev(1, minor): f"/dev/{name}" for name, minor in _MINORS.items()}
+"""The devices that are alike on all nodes."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -146,7 +145,7 @@ def describe_one(pid: int, fd: int, flags: int) -> Descriptor:
     status = os.stat(name)  # noqa: PTH116 - a Path would take as long as the call
     kept = flags & KEPT_FLAGS
     if stat.S_ISCHR(status.st_mode) and status.st_rdev in MEMORY:
-        return Descriptor(fd, kept, f"/dev/{_NAMES[os.minor(status.st_rdev)]}")
+        return Descriptor(fd, kept, MEMORY[status.st_rdev])
     if not (stat.S_ISDIR(status.st_mode) or stat.S_ISREG(status.st_mode)):
         return Descriptor(fd, kept)
     path = os.readlink(name)
@@ -263,12 +262,9 @@ def open_on_root(one: Descriptor, sees: int) -> int:
     fd = os.open(path, one.flags | os.O_CLOEXEC | os.O_NOCTTY)
     if not one.inode:
         return fd
-    try:
+    with on_failure(lambda: os.close(fd)):
         if os.fstat(fd).st_ino != one.inode:
             raise FileNotFoundError(f"{one.path} is another file now")
         if one.position:
             positions.share(fd, one.position)
-    except BaseException:
-        os.close(fd)
-        raise
     return fd

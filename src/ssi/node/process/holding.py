@@ -9,20 +9,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
-import errno
 import os
 import signal
 from collections.abc import AsyncIterator, Collection
 from concurrent.futures import ThreadPoolExecutor
 
-_CONTINUE, _DETACH, _SEIZE, _INTERRUPT = 7, 17, 0x4206, 0x4207
+from ssi.node.base.libc import syscall
+
+_PTRACE = 101  # x86-64
+_DETACH, _SEIZE, _INTERRUPT = 17, 0x4206, 0x4207
 _WALL = 0x40000000
 _STOPS = {signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU}
 
 TIMEOUT_S = 5.0
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 @contextlib.asynccontextmanager
@@ -68,12 +67,7 @@ def _wait_stop(pid: int) -> int:
 
 
 def _trace(request: int, pid: int, data: int = 0) -> None:
-    words = (ctypes.c_long(request), ctypes.c_long(pid), ctypes.c_void_p(0), ctypes.c_void_p(data))
-    if _libc.ptrace(*words) == -1:
-        number = ctypes.get_errno()
-        if number != errno.ESRCH:
-            raise OSError(number, os.strerror(number), f"process {pid}")
-        raise ProcessLookupError(number, os.strerror(number), f"process {pid}")
+    syscall(_PTRACE, request, pid, 0, data)
 
 
 def find_stop(pid: int) -> int:

@@ -17,6 +17,7 @@ from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base import faults
 from ssi.node.base.pids import any_pid
 from ssi.node.base.processes import kill
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread
 from ssi.node.cluster.ics import landing
@@ -118,12 +119,9 @@ class Arrivals:
         lazy = request.mode == TransferMode.LATER
         capacity.check(request.pages, self._pagers.count_missing(), lazy=lazy)
         directory = capacity.make(move)
-        try:
+        with on_failure(lambda: shutil.rmtree(directory, ignore_errors=True)):
             spec = await self._receive(request, call, directory)
             self._rpc.check_stays()
-        except BaseException:
-            shutil.rmtree(directory, ignore_errors=True)
-            raise
         arrival = Arrival(directory, call.node, spec, lazy=lazy)
         self._add(arrival)
         await arrival.wait_settled()

@@ -14,7 +14,6 @@ import errno
 import os
 import select
 import signal
-import socket
 import stat
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
@@ -35,7 +34,7 @@ from ssi.node.porter.opened import kind_of
 from ssi.node.process import positions
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, is_same, list_open
-from ssi.node.process.device import PATH, Device, duplicated
+from ssi.node.process.device import PATH, Device, duplicated, duplicated_socket
 from ssi.node.process.jobcontrol import list_people
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.location import Locator
@@ -128,7 +127,7 @@ class Files:
         self, pid: int, body: Body | None, fd: int, found: Sorted, path: Path
     ) -> Message:
         """Return where the far end of a socket is, and write the socket's state to `path`."""
-        with _open_socket(pid, fd) as near:
+        with duplicated_socket(pid, fd) as near:
             inode = os.fstat(near.fileno()).st_ino
             halves = sockets.ask_unix(inode).halves
             relay = self.relays.find(inode)
@@ -172,13 +171,8 @@ class Files:
 def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
     """Make the sending of a descriptor fail for these sockets of a ghost or remnant."""
     for fd in halves:
-        with contextlib.suppress(OSError), _open_socket(pid, fd) as far:
+        with contextlib.suppress(OSError), duplicated_socket(pid, fd) as far:
             pass_descriptors(far.fileno(), passes=False)
-
-
-def _open_socket(pid: int, fd: int) -> socket.socket:
-    with duplicated(pid, fd) as mine:
-        return socket.socket(fileno=os.dup(mine))
 
 
 def _list_remote(pids: Collection[int]) -> list[tuple[int, int]]:

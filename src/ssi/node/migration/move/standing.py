@@ -6,7 +6,6 @@ That existing process becomes the restored process, or keeps its role if the res
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import dataclasses
 import os
@@ -17,6 +16,7 @@ from ssi.common.errors import SsiError
 from ssi.node.base import faults
 from ssi.node.base.caller import read_caller
 from ssi.node.base.exits import read_zombie
+from ssi.node.base.waiting import wait_at_most
 from ssi.node.migration.criu import criu, rewrite
 from ssi.node.migration.criu.barrier import Answer, Question, Verdict, make_criu, make_ghost
 from ssi.node.migration.criu.images import Fields, Image
@@ -208,9 +208,7 @@ async def _await_failure(arrival: Arrival, stander: Watched) -> None:
     The process may treat that end like any other failure.
     """
     if arrival.restorer and arrival.restorer.ended.is_set():
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(BACK_S):
-                await wait_first([arrival.wait(Stage.BACK), stander.ended.wait()])
+        await wait_at_most(BACK_S, wait_first([arrival.wait(Stage.BACK), stander.ended.wait()]))
 
 
 def _duplicate(stood: Stood, files: Collection[File], ghost: Ghost, stander: Watched) -> None:

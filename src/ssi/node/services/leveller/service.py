@@ -215,11 +215,9 @@ class Leveller:
             return False
         with contextlib.suppress(OSError):
             self._placing.learn_working(await by_own_thread(lambda: find_program(pid)))
-        try:
+        with contextlib.suppress(CannotMove, ProcessLookupError):
             if not await self._find_obstacles(pid):
                 return True
-        except (CannotMove, ProcessLookupError):
-            pass
         self._not_before[pid] = now_s + AGAIN_S
         return False
 
