@@ -126,7 +126,9 @@ class Restarts:
         saved = await files.receive_head(source, await asyncio.to_thread(files.read_key))
         check_rights(saved, caller)
         check_machine(saved)
-        await self._check_free(saved)
+        for pid in dict.fromkeys((saved.pid, *saved.threads)):
+            if pid == saved.pid or Path(f"/proc/{pid}").exists():
+                await self._check_pid(pid)
         await criu.learn_kernel()
         capacity.check(saved.pages)
         try:
@@ -140,13 +142,8 @@ class Restarts:
 
     # -- the PID ---------------------------------------------------------------------------------
 
-    async def _check_free(self, saved: Saved) -> None:
-        """Raise CannotMove, naming the occupant, if the PID of the process or a thread is taken."""
-        for pid in dict.fromkeys((saved.pid, *saved.threads)):
-            if pid == saved.pid or Path(f"/proc/{pid}").exists():
-                await self._check_pid(pid)
-
     async def _check_pid(self, pid: int) -> None:
+        """Raise CannotMove, naming the occupant, if the PID of a process or a thread is taken."""
         reply = await self._foreign.ask_where(FindOccupant(pid))
         if reply.error != errno.ESRCH:
             whose, node = reply.text, reply.node

@@ -42,7 +42,6 @@ class BadFile(SsiError):
     """The file was not written by this cluster, or is incomplete."""
 
     code = "bad-file"
-    exit_status = 1
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -150,13 +149,11 @@ class Source:
         """Return a line, or the available bytes if no newline comes."""
         line = bytearray()
         while len(line) < most:
-            data = await self.take(most - len(line))
-            end = data.find(b"\n") + 1
-            if not data or end:
-                line += data[:end] if end else data
-                self._rest = data[end:] + self._rest if end else self._rest
+            text, newline, rest = (await self.take(most - len(line))).partition(b"\n")
+            line += text + newline
+            self._rest = rest + self._rest
+            if newline or not text:
                 break
-            line += data
         return bytes(line)
 
 

@@ -129,19 +129,18 @@ class Belongings:
     def load(cls, message: Message) -> Belongings:
         files = wire.get(message, "files", list[File])
 
-        def file(number: object) -> File | None:
-            if not isinstance(number, int) or not -1 <= number < len(files):
-                raise ProtocolError(f"file {number!r:.60}")
+        def file(number: int) -> File | None:
+            if not -1 <= number < len(files):
+                raise ProtocolError(f"file {number}")
             return None if number < 0 else files[number]
 
-        program, directory = file(message.get("program")), file(message.get("folder"))
+        program, directory = (file(wire.get(message, key, int)) for key in ("program", "folder"))
         if program is None or directory is None:
             raise ProtocolError("no program, or no directory")
-        try:
-            descriptors = {int(fd): file(one) for fd, one in message["descriptors"]}
-            mappings = [(int(a), int(b), file(one)) for a, b, one in message["mappings"]]
-        except (KeyError, TypeError, ValueError) as error:
-            raise ProtocolError("no descriptors, or no mappings") from error
+        opened = wire.get(message, "descriptors", list[tuple[int, int]])
+        mapped = wire.get(message, "mappings", list[tuple[int, int, int]])
+        descriptors = {fd: file(number) for fd, number in opened}
+        mappings = [(begin, end, file(number)) for begin, end, number in mapped]
         return cls(program, directory, descriptors, mappings)
 
     def list_named(self) -> Iterator[File]:

@@ -122,46 +122,34 @@ class Pager:
             os.killpg(self.process.pid, number)
 
 
-class PageSource:
-    """The memory keepers of processes that have left; users do not see a keeper.
+class Pagers:
+    """The pagers of this node, and the memory keepers of processes that have left.
 
-    native/criu/pagesource.c makes the keepers.
-    A keeper ends when all pages have been fetched, or when
-    its page server has ended.
+    native/criu/pagesource.c makes the keepers, which users do not see. A keeper ends when all pages
+    have been fetched, or when its page server has ended.
     """
 
-    def __init__(self, locator: Locator) -> None:
-        self._hidden = locator.kept
-        self._tasks = Tasks()
-
-    def add(self, pid: int) -> None:
-        """Hide a keeper until its end."""
-        process = Watched(pid)
-        (KEPT / str(pid)).write_text(f"{process.start_time}\n")
-        self._watch(process)
-
-    def _watch(self, process: Watched) -> None:
-        self._hidden.add(process.pid)
-        self._tasks.spawn(self._await_end(process))
-
-    async def _await_end(self, process: Watched) -> None:
-        await process.ended.wait()
-        (KEPT / str(process.pid)).unlink(missing_ok=True)
-        self._hidden.discard(process.pid)
-
-    def take_over(self) -> None:
-        KEPT.mkdir(mode=0o700, exist_ok=True)
-        for path in KEPT.iterdir():
-            self._watch(Watched.find(int(path.name), int(path.read_text() or 0)))
-
-
-class Pagers:
     def __init__(self, cluster: Cluster, locator: Locator) -> None:
-        self.kept = PageSource(locator)
+        self._hidden = locator.kept
         self._all: dict[str, Pager] = {}
         """The pagers, by the names of their moves."""
         self._tasks = Tasks()
         cluster.on_change.append(self._check_for_losses)
+
+    def add_keeper(self, pid: int) -> None:
+        """Hide a keeper until its end."""
+        process = Watched(pid)
+        (KEPT / str(pid)).write_text(f"{process.start_time}\n")
+        self._hide(process)
+
+    def _hide(self, keeper: Watched) -> None:
+        self._hidden.add(keeper.pid)
+        self._tasks.spawn(self._await_keeper(keeper))
+
+    async def _await_keeper(self, keeper: Watched) -> None:
+        await keeper.ended.wait()
+        (KEPT / str(keeper.pid)).unlink(missing_ok=True)
+        self._hidden.discard(keeper.pid)
 
     def start(self, directory: Path, pid: int, source: int, connection: socket.socket) -> None:
         """Start a pager for the images in `directory`, which came through `connection`."""
@@ -197,7 +185,9 @@ class Pagers:
 
     def take_over(self) -> None:
         """Find the pagers and keepers that earlier ssids have started."""
-        self.kept.take_over()
+        KEPT.mkdir(mode=0o700, exist_ok=True)
+        for path in KEPT.iterdir():
+            self._hide(Watched.find(int(path.name), int(path.read_text() or 0)))
         DIRECTORY.mkdir(mode=0o700, exist_ok=True)
         for path in DIRECTORY.iterdir():
             try:

@@ -12,8 +12,6 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.node.base.smallfiles import read_line, write_line
-from ssi.node.migration.criu import rewrite
-from ssi.node.migration.criu.barrier import Answer, Verdict, make_ghost
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.migration.move import dumps
 from ssi.node.migration.move.dumps import DONE, Dump
@@ -102,14 +100,6 @@ class Departure(Progress):
     def continues(self) -> bool:
         """Whether the process goes on at the target."""
         return self.stage in {Stage.CONTINUES, Stage.RUNS, Stage.LEFT}
-
-    def follow_plan(self) -> None:
-        """Tell CRIU to carry out the plan: the process leaves."""
-        if self.plan.kind:
-            pending = rewrite.list_pending(self.directory)
-            self.dump.decide(make_ghost(self.target, self.plan.kept, pending))
-        else:
-            self.dump.decide(Answer(Verdict.KILL))
 
     def save(self) -> None:
         """Record the departure for the next ssid."""

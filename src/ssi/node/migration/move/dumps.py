@@ -167,7 +167,7 @@ class Dumps:
         """Wait until a process has all its memory and no tracer; raises CannotMove."""
         await self._pagers.wait(pid)
         # The CRIU of an earlier ssid may just be giving up its dump.
-        await wait_until(lambda: not find_tracer(pid), timeout_s=TRACED_S)
+        await wait_until(lambda: read_status(pid)["TracerPid"] == ["0"], timeout_s=TRACED_S)
         await criu.learn_kernel()
 
     def load(self, pid: int, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
@@ -193,7 +193,7 @@ class Dumps:
 
         async def on_question(question: Question, number: int, _: int) -> Answer:
             if question == Question.DUMPED and number > 0 and dump.stage < Stage.DUMPED:
-                self._pagers.kept.add(number)
+                self._pagers.add_keeper(number)
             return await dump.on_question(question, number)
 
         self._barrier.moves[dump.directory.name] = on_question
@@ -224,8 +224,3 @@ def _return_nices(dump: Dump) -> None:
         with contextlib.suppress(ProcessLookupError):
             if os.getpriority(os.PRIO_PROCESS, thread) == URGENT:
                 os.setpriority(os.PRIO_PROCESS, thread, nice)
-
-
-def find_tracer(pid: int) -> int:
-    """Return the PID of a process's tracer, 0 for none; raises ProcessLookupError."""
-    return int(read_status(pid)["TracerPid"][0])

@@ -17,7 +17,7 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import kill, read_stat
 from ssi.node.cluster.ics.ics import Stream
 from ssi.node.migration.criu import rewrite
-from ssi.node.migration.criu.barrier import Answer, Verdict
+from ssi.node.migration.criu.barrier import Answer, Verdict, make_ghost
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import CriuKilled, Fate, wait_first
 from ssi.node.migration.files import unlinked
@@ -136,15 +136,6 @@ class Handover:
         is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
         return 0 if is_nobodys else parent
 
-    async def _send(self, departure: Departure, connection: socket.socket) -> None:
-        try:
-            await transfer.alone(connection, transfer.send_images, departure.directory)
-        except OSError as error:
-            raise CannotMove(f"node{departure.target} is out of reach: {error}") from error
-        if departure.dump.mode == TransferMode.LATER:
-            # From now on only the page server and the pager use the connection.
-            connection.close()
-
     # -- until the process is ready --------------------------------------------------------------
 
     async def _offer(
@@ -152,7 +143,13 @@ class Handover:
     ) -> None:
         files = rewrite.list_files(departure.directory)
         watches = [fd for fd, (_, kind) in files.items() if kind == rewrite.FileType.INOTIFY]
-        await self._send(departure, connection)
+        try:
+            await transfer.alone(connection, transfer.send_images, departure.directory)
+        except OSError as error:
+            raise CannotMove(f"node{departure.target} is out of reach: {error}") from error
+        if departure.dump.mode == TransferMode.LATER:
+            # From now on only the page server and the pager use the connection.
+            connection.close()
         if _has_events(departure.pid, watches):
             raise Changed("a watched file has changed (inotify)", number=errno.EAGAIN)
         faults.hit("departure-sent", departure.dump.criu.pid)
@@ -275,7 +272,11 @@ class Handover:
         faults.hit("departure-committed", departure.dump.criu.pid)
         if departure.body:
             self._bodies.apply(departure.body, on_leave)
-        departure.follow_plan()
+        if departure.plan.kind:
+            pending = rewrite.list_pending(departure.directory)
+            departure.dump.decide(make_ghost(departure.target, departure.plan.kept, pending))
+        else:
+            departure.dump.decide(Answer(Verdict.KILL))
         if failure := await self._await_done(departure):
             raise CannotMove(f"the process could not be let go: {os.strerror(failure)}")
 
@@ -288,6 +289,7 @@ class Handover:
         faults.hit("departure-done", departure.dump.criu.pid)
         # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
+        departure.reach(Stage.CONTINUES)
         await self._notify_target(departure, continues=True)
         await self._connections.open_ports(departure.move, departure.target)
 
@@ -309,8 +311,6 @@ class Handover:
     # -- notices to other nodes ------------------------------------------------------------------
 
     async def _notify_target(self, departure: Departure, *, continues: bool) -> None:
-        if continues:
-            departure.reach(Stage.CONTINUES)
         with contextlib.suppress(NodeLost):
             await self._rpc.ask(departure.target, messages.EndArrival(departure.move, continues))
 
