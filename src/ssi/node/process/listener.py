@@ -98,15 +98,11 @@ class Listener:
         """Take the calls of all processes below `launcher`, until cancelled."""
         while True:
             await launcher.wait_connected()
-            self._listen(launcher.kept.pop(LISTENER))
+            self.close()
+            self._fd = launcher.kept.pop(LISTENER)
+            self._porter.give_listener(self._fd)
+            self._listens.set()
             await launcher.wait_gone()
-
-    def _listen(self, fd: int) -> None:
-        """Take the calls that come by `fd`."""
-        self.close()
-        self._fd = fd
-        self._porter.give_listener(fd)
-        self._listens.set()
 
     def end_calls(self) -> None:
         """Let the kernel fail all held calls, once the porter and the launcher have ended."""

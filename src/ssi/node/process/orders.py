@@ -18,9 +18,6 @@ _SIGNAL = struct.Struct("=IiiII")
 SIGNAL_SIZE = 128
 """The size of a struct signalfd_siginfo."""
 
-MAX_DATA = 32 * 1024
-"""Bytes read or written by one order at most."""
-
 BACKGROUND = -4000
 """A result: another group is in the terminal's foreground."""
 

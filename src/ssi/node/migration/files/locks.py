@@ -23,7 +23,7 @@ from pathlib import Path
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid
-from ssi.node.base.processes import is_ending, kill
+from ssi.node.base.processes import is_ending, kill, list_pids
 from ssi.node.base.smallfiles import read_bytes, read_record, read_text
 from ssi.node.base.waiting import STEP_S
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -114,12 +114,11 @@ def list_takers(move: str) -> list[int]:
     """Return the processes of this node that are, or were forked from, the CRIU of a move."""
     wanted = f"{VARIABLE}={move}".encode()
     found = []
-    for directory in Path("/proc").glob("[0-9]*"):
+    for pid in list_pids():
         with contextlib.suppress(OSError):
-            if read_text(directory / "comm") != "criu\n":
-                continue
-            if wanted in read_bytes(directory / "environ").split(b"\0"):
-                found.append(int(directory.name))
+            is_criu = read_text(f"/proc/{pid}/comm") == "criu\n"
+            if is_criu and wanted in read_bytes(f"/proc/{pid}/environ").split(b"\0"):
+                found.append(pid)
     return found
 
 

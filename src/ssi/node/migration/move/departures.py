@@ -175,7 +175,15 @@ class Departures:
 
     async def _move(self, pid: int, target: int, *, whole: bool) -> None:
         """Return when the process runs on the target; raises CannotMove, ProcessLookupError."""
-        departure = await self._begin(pid, target, whole=whole)
+        if not self._rpc.is_alive(target):
+            raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
+        if threads.has_lost_first(pid):
+            # The later steps would take such a process for ended.
+            raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
+        await self._dumps.make_ready(pid)
+        dump = self._dumps.load(pid, pagers.choose_mode(pid, whole=whole))
+        departure = Departure(dump, target, self._bodies.find(pid))
+        self._all[departure.move] = departure
         moving = self._tasks.spawn(self._carry(departure))
         await wait_first([asyncio.shield(moving), departure.wait(Stage.RUNS)])
         if departure.continues and not moving.done():
@@ -190,19 +198,6 @@ class Departures:
             raise ProcessLookupError(pid) from error
 
     # -- until the process is held ---------------------------------------------------------------
-
-    async def _begin(self, pid: int, target: int, *, whole: bool) -> Departure:
-        """Load CRIU for the process, unless an obstacle prevents the move; raises CannotMove."""
-        if not self._rpc.is_alive(target):
-            raise CannotMove(f"node{target} is not up", number=errno.EHOSTDOWN)
-        if threads.has_lost_first(pid):
-            # The later steps would take such a process for ended.
-            raise CannotMove(threads.LOST_FIRST, number=errno.EBUSY)
-        await self._dumps.make_ready(pid)
-        dump = self._dumps.load(pid, pagers.choose_mode(pid, whole=whole))
-        departure = Departure(dump, target, self._bodies.find(pid))
-        self._all[departure.move] = departure
-        return departure
 
     def _end(self, departure: Departure) -> None:
         del self._all[departure.move]

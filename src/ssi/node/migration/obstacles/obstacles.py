@@ -368,13 +368,10 @@ def _find_in_pairs(pid: int, ends: Mapping[int, sockets.Socket], own: set[int]) 
             continue
         if not _SENT_NONE.search(read_record(f"/proc/{pid}/fdinfo/{fd}")):
             yield f"descriptor {fd} is a Unix socket with descriptors that are not received yet"
-        if _receives_credentials(pid, fd):
+        with duplicated_socket(pid, fd) as one:
+            has_credentials = one.getsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED)
+        if has_credentials:
             yield f"descriptor {fd} is a Unix socket that receives credentials (SO_PASSCRED)"
-
-
-def _receives_credentials(pid: int, fd: int) -> bool:
-    with duplicated_socket(pid, fd) as one:
-        return bool(one.getsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED))
 
 
 def _describe(path: Path, target: str, own: Collection[int], *, to_leave: bool) -> str:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import array
 import collections
 import contextlib
 import ctypes
@@ -76,10 +75,8 @@ def _find_in_watch(pid: int, fd: int) -> Iterator[str]:
 
 def has_unread(pid: int, fd: int) -> bool:
     """Return whether an inotify descriptor has events; raises OSError."""
-    size = array.array("i", [0])
     with duplicated(pid, fd) as mine:
-        fcntl.ioctl(mine, termios.FIONREAD, size)
-    return size[0] > 0
+        return any(fcntl.ioctl(mine, termios.FIONREAD, bytes(4)))
 
 
 def _describe_watched(kind: int, handle: bytes) -> str:

@@ -7,9 +7,8 @@ import dataclasses
 import math
 import random
 from collections.abc import Collection, Iterable, Mapping
-from typing import Annotated
 
-from ssi.common.nodes import MAX_NODE
+from ssi.common.nodes import NodeNumber
 from ssi.node.services.leveller.choice import Load
 
 LISTENERS = 2
@@ -36,7 +35,7 @@ class News:
 class Rumor:
     """News in the form that other nodes receive."""
 
-    node: Annotated[int, range(1, MAX_NODE + 1)]
+    node: NodeNumber
     age_s: float
     load: Load
 
