@@ -132,7 +132,8 @@ def is_ending(pid: int) -> bool:
         fields, status = read_stat(pid), read_status(pid)
     except OSError:
         return True
-    is_killed = join_masks(status, "SigPnd", "ShdPnd") & _KILLED
+    # Thousands of groups push the signals out of the part that is read.
+    is_killed = "SigBlk" in status and join_masks(status, "SigPnd", "ShdPnd") & _KILLED
     return fields[STATE] in "ZX" or bool(int(fields[FLAGS]) & _EXITING or is_killed)
 
 

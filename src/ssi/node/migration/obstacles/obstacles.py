@@ -27,13 +27,7 @@ from pathlib import Path
 from ssi.node.base import features, marks
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
-from ssi.node.base.processes import (
-    has_flag,
-    is_ending,
-    join_masks,
-    list_pids,
-    read_status,
-)
+from ssi.node.base.processes import has_flag, is_ending, join_masks, list_pids, read_status
 from ssi.node.base.smallfiles import read_bytes, read_record
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.ics.ics import Ics
