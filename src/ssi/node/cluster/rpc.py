@@ -90,6 +90,17 @@ class Rpc:
                     await asyncio.sleep(AGAIN_S)
         raise NodeLost(f"node{node} was lost")
 
+    async def ask_or(self, node: int, request: Request[A], default: A) -> A:
+        """Return the answer as `ask` does, but `default` when `node` is dead."""
+        try:
+            return await self.ask(node, request)
+        except NodeLost:
+            return default
+
+    async def tell(self, node: int, request: Request[None]) -> None:
+        """Wait until `node` has answered, or is dead."""
+        await self.ask_or(node, request, None)
+
     async def ask_all(self, nodes: Iterable[int], request: Request[A]) -> dict[int, A]:
         """Return the answers of `nodes`; leave out nodes that are dead or answer with an error."""
 

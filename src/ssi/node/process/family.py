@@ -20,14 +20,13 @@ import signal
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid, Uid, read_caller
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import is_ending
 from ssi.node.base.smallfiles import read_text, write_bytes
 from ssi.node.base.tasks import Tasks
-from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import messages
@@ -99,7 +98,7 @@ class Family:
         # A child that has moved also has a ghost at home, below the parent's ghost or remnant.
         nodes = {one for child in children for one in (child.node, origin_of(child.pid))}
         for other in sorted(nodes - {0, self.locator.node}):
-            await self._send(other, request)
+            await self.rpc.tell(other, request)
 
     def follow(self, parent: int, children: Collection[Child]) -> None:
         """Report the children of a moved parent that have ended here unseen."""
@@ -146,7 +145,7 @@ class Family:
         # The parent may move while its node is asked.
         while told != ghost.node:
             told = ghost.node
-            await self._send(told, messages.ChildLeft(ghost.pid, pid, home))
+            await self.rpc.tell(told, messages.ChildLeft(ghost.pid, pid, home))
         self._ghosts.apply(ghost, life.on_drop, pid)
 
     def on_child_left(self, parent: int, pid: int, home: int) -> None:
@@ -217,7 +216,7 @@ class Family:
         for child in self._held_ends.keys() & request.children:
             if not Path(f"/proc/{child}").exists():  # or a later process has the PID
                 change = messages.ChildChanged(pid, child, self._held_ends[child])
-                self._tasks.spawn(self._send(node, change))
+                self._tasks.spawn(self.rpc.tell(node, change))
 
     async def _answer_reaped(self, request: messages.ChildReaped, call: Call) -> None:
         self._held_ends.pop(request.pid, None)
@@ -242,7 +241,7 @@ class Family:
         while len(self._held_ends) > REMEMBERED:
             del self._held_ends[next(iter(self._held_ends))]
         request = messages.HeldEnded(pid, status)
-        await asyncio.gather(*(self._send(one, request) for one in self.rpc.others))
+        await asyncio.gather(*(self.rpc.tell(one, request) for one in self.rpc.others))
 
     async def _answer_held_end(self, request: messages.HeldEnded, call: Call) -> None:
         pid = request.pid
@@ -251,10 +250,6 @@ class Family:
             ghost = self._ghosts.find(pid)
         if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node:
             self._ghosts.apply(ghost, life.on_status, request.status)
-
-    async def _send(self, node: int, request: Request[None]) -> None:
-        with contextlib.suppress(NodeLost):
-            await self.rpc.ask(node, request)
 
     # -- placeholders ----------------------------------------------------------------------------
 
@@ -267,17 +262,17 @@ class Family:
             await self._ghosts.follow_change(ghost)
         elif is_final(status) and self.locator.find(parent) == self.locator.node:
             # The parent has learnt of the end in another way, or does not know the child.
-            self._tasks.spawn(self._send(call.node, messages.ChildReaped(parent, pid)))
+            self._tasks.spawn(self.rpc.tell(call.node, messages.ChildReaped(parent, pid)))
 
     async def _end_orphan(self, ghost: Ghost) -> None:
         """End the remnant above the real child, as the placeholder's parent has ended."""
-        await self._send(ghost.below, messages.ParentEnded(ghost.parent))
+        await self.rpc.tell(ghost.below, messages.ParentEnded(ghost.parent))
         if self._ghosts.find(ghost.pid) is ghost:
             self._retire(ghost)
 
     async def report_lost(self, parent: int, node: int) -> None:
         """Tell a parent's node that no remnant reports on the children here any more."""
-        await self._send(node, messages.ChildrenLost(parent))
+        await self.rpc.tell(node, messages.ChildrenLost(parent))
 
     async def _answer_lost(self, request: messages.ChildrenLost, call: Call) -> None:
         for ghost in self._list_placeholders(request.parent):

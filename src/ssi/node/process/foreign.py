@@ -17,7 +17,7 @@ from ssi.node.base.caller import MAX_PID, read_caller, read_memory
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import find_start
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
@@ -106,7 +106,7 @@ class Foreign:
                 return await self._ask_started(node, request)
         reply = NOBODY
         for one in sorted(self._rpc.alive):
-            reply = await self._ask_node(one, request)
+            reply = await self._rpc.ask_or(one, request, NOBODY)
             if reply.error != errno.ESRCH:
                 break
         return reply
@@ -115,13 +115,6 @@ class Foreign:
         """Return the verdict on a call that names a process."""
         reply = await self.ask_where(request)
         return Verdict(reply.result, reply.error)
-
-    async def _ask_node(self, node: int, request: Request[Reply]) -> Reply:
-        """Ask `node` until it answers, or is dead."""
-        try:
-            return await self._rpc.ask(node, request)
-        except NodeLost:
-            return NOBODY
 
     def pass_on(
         self, answer: Callable[[R], Awaitable[Reply]]
@@ -342,7 +335,7 @@ class Foreign:
         visited = sorted({*nodes, *request.visited})
         for node in sorted(nodes):
             passed_on = dataclasses.replace(request, visited=visited, reached=reply.reached)
-            reply = reply.merge(await self._ask_node(node, passed_on))
+            reply = reply.merge(await self._rpc.ask_or(node, passed_on, NOBODY))
         return reply
 
     async def _answer_signal_group(self, request: inquiries.SignalGroup, _: Call) -> Reply:
@@ -368,7 +361,7 @@ class Foreign:
             return Verdict(error=errno.EINVAL)
         sending = Sending(1, 0, number, b"", read_caller(call.thread))
         request = inquiries.SignalAll(sending)
-        replies = [await self._ask_node(node, request) for node in self._rpc.others]
+        replies = [await self._rpc.ask_or(node, request, NOBODY) for node in self._rpc.others]
         replies.append(reply_to(lambda: _send_to(self._list_all(sending.caller.pid), sending, 0)))
         errors = {reply.error for reply in replies}
         # As in the kernel, kill(-1) succeeds even if the caller may signal no process.

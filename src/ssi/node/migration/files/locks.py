@@ -20,7 +20,6 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid
 from ssi.node.base.processes import is_ending, kill, list_pids
@@ -168,7 +167,10 @@ class Locks:
         paths = {lock.inode: lock.path for lock in locks}
         if not paths:
             return
-        found = await asyncio.gather(*(self._ask(node, list(paths)) for node in self._rpc.alive))
+        request = ListWaiters(list(paths))
+        found = await asyncio.gather(
+            *(self._rpc.ask_or(node, request, ()) for node in self._rpc.alive)
+        )
         for one in [*itertools.chain(*found), *await _list_queued()]:
             is_ours = one.node == self._rpc.node and one.pid in ours
             if one.inode in paths and not is_ours:
@@ -176,11 +178,6 @@ class Locks:
                     f"process {one.pid} of node{one.node} waits for its lock of {paths[one.inode]}",
                     number=errno.EAGAIN,
                 )
-
-    async def _ask(self, node: int, inodes: list[int]) -> Sequence[Waiter]:
-        with contextlib.suppress(NodeLost):
-            return await self._rpc.ask(node, ListWaiters(inodes))
-        return []
 
 
 async def _list_queued() -> list[Waiter]:

@@ -161,8 +161,7 @@ class Handover:
         await self._await_ready(departure, stream)
         if _has_events(departure.pid, watches):
             # The events may be older than the target's watches, and it is too late to refuse.
-            with contextlib.suppress(NodeLost):
-                await self._rpc.ask(departure.target, NoticesMissed())
+            await self._rpc.tell(departure.target, NoticesMissed())
         faults.hit("departure-ready", departure.dump.criu.pid)
 
     async def _ask(self, departure: Departure) -> None:
@@ -194,10 +193,8 @@ class Handover:
 
     async def _ask_target(self, departure: Departure) -> messages.Readiness:
         """Return how the restore on the target has ended."""
-        try:
-            return await self._rpc.ask(departure.target, messages.AwaitReady(departure.move))
-        except NodeLost:
-            return messages.Readiness()
+        request = messages.AwaitReady(departure.move)
+        return await self._rpc.ask_or(departure.target, request, messages.Readiness())
 
     # -- the process stays -----------------------------------------------------------------------
 
@@ -207,7 +204,7 @@ class Handover:
         await self._notify_relatives(departure, self._locator.node)
 
     async def _refuse(self, departure: Departure) -> None:
-        await self._notify_target(departure, continues=False)
+        await self._rpc.tell(departure.target, messages.EndArrival(departure.move, continues=False))
 
     async def _check(self, departure: Departure) -> None:
         """Raise CannotMove if the failed move has cost the process its ghost or placeholder."""
@@ -290,7 +287,7 @@ class Handover:
         # The connections must follow before the process can move again or come back.
         await self._connections.follow(departure.move, departure.target)
         departure.reach(Stage.CONTINUES)
-        await self._notify_target(departure, continues=True)
+        await self._rpc.tell(departure.target, messages.EndArrival(departure.move, continues=True))
         await self._connections.open_ports(departure.move, departure.target)
 
     async def _await_done(self, departure: Departure) -> int:
@@ -309,10 +306,6 @@ class Handover:
         return {Fate.GONE: errno.ESRCH, Fate.GHOST: 0, Fate.RUNS: errno.ECANCELED}[fate]
 
     # -- notices to other nodes ------------------------------------------------------------------
-
-    async def _notify_target(self, departure: Departure, *, continues: bool) -> None:
-        with contextlib.suppress(NodeLost):
-            await self._rpc.ask(departure.target, messages.EndArrival(departure.move, continues))
 
     async def _notify_relatives(self, departure: Departure, node: int) -> None:
         """Tell remnants and children the next node of the process."""

@@ -7,7 +7,6 @@ import asyncio
 import enum
 from collections.abc import Mapping
 
-from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid
 from ssi.node.cluster.cluster import Cluster
@@ -64,17 +63,11 @@ class Members:
     async def find(self, kind: Kind, number: int) -> list[int]:
         """Return the PIDs of a group's or a session's processes, in the order to move them."""
         state = await self._cluster.wait_known()
-        found = await asyncio.gather(
-            *(self._ask(node, kind, number) for node in sorted(state.view.alive))
-        )
+        request, nodes = ListMembers(kind, number), sorted(state.view.alive)
+        # The processes of a lost node are lost as well.
+        found = await asyncio.gather(*(self._rpc.ask_or(node, request, {}) for node in nodes))
         parents = {pid: parent for own in found for pid, parent in own.items()}
         return put_in_order(parents, number)
-
-    async def _ask(self, node: int, kind: Kind, number: int) -> Mapping[int, int]:
-        try:
-            return await self._rpc.ask(node, ListMembers(kind, number))
-        except NodeLost:
-            return {}  # the node's processes are lost as well
 
     async def _answer(self, request: ListMembers, _: Call) -> Mapping[int, int]:
         people = set(list_people())
