@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import time
 
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 
 
 class Kind(enum.StrEnum):
@@ -20,8 +19,7 @@ class Kind(enum.StrEnum):
     MOVE = "move"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Event:
+class Event(Record):
     """An event has the same number on all members; numbers begin at 1 in each life of a cluster."""
 
     number: Natural

@@ -7,13 +7,13 @@ All numbers are little-endian.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import os
 import struct
 from collections.abc import Iterator, Sequence
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 
 DIRECTORY = "/run/ssi"
 """The socket's directory in the userland; where it is missing, there is no cluster."""
@@ -56,8 +56,7 @@ class Given(enum.IntEnum):
     REPORT = 5
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Call:
+class Call(Record):
     """A program's request: its own arguments, environment, working directory and umask."""
 
     argv: tuple[str, ...]

@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 import re
 import time
 from datetime import UTC, datetime, timedelta
 
 from ssi.common.nodes import MAX_NODE
+from ssi.common.wire import Record
 
 HOST = 0
 """In place of a node's number."""
@@ -26,8 +26,7 @@ _LINE = re.compile(
 )
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class LogLine:
+class LogLine(Record):
     """A log message with its time, node, source and view number (0 before the first view)."""
 
     time_us: int

@@ -11,13 +11,12 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 
 FILE = Path("/etc/ssi/machine.json")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class SharedDisk:
+class SharedDisk(Record):
     """The partitions of the shared disk, by names that are the same on all machines."""
 
     sbd: str
@@ -47,8 +46,7 @@ class Charter:
         return f"{self.address_of(node)}/{self.network.partition('/')[2]}"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Outside:
+class Outside(Record):
     """The interface of the users' side. Without an address, the machine asks by DHCP."""
 
     mac: str

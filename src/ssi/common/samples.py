@@ -3,18 +3,16 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 
 EVERY_S = 2.0
 """ssid sends a monitor a sample so often."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(Record):
     """The figures of a node."""
 
     loadavg: float
@@ -28,8 +26,7 @@ class Usage:
     """Bytes a second, received and sent."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Node:
+class Node(Record):
     """A node of the view; a node that is dead or does not answer has no usage."""
 
     node: NodeNumber
@@ -37,8 +34,7 @@ class Node:
     usage: Usage | None = None
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Process:
+class Process(Record):
     """A process of the userland."""
 
     pid: Natural
@@ -54,8 +50,7 @@ class Process:
     command: str
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Sample:
+class Sample(Record):
     """The whole cluster."""
 
     view: Natural = 0

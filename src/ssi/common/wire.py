@@ -56,7 +56,7 @@ Errno = Annotated[int, range(4096)]
 
 @dataclass_transform(frozen_default=True)
 class Record:
-    """The base of messages: each subclass is a data class, which only mypy keeps frozen.
+    """The base of messages and other values: a data class that only mypy keeps frozen.
 
     A subclass gets no generated method but __init__, because ssid loads hundreds at its start.
     """

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import shlex
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Any
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.sizes import parse_mib, parse_number
 from ssi.common.textfile import read_text, split_lines
+from ssi.common.wire import Record
 
 IMAGES = {"KERNEL": "kernel", "INITRD": "ramdisk", "ROOT": "root"}
 NUMBERS = {
@@ -33,8 +33,7 @@ OBSOLETE = {
 _TOKEN = re.compile(r"""#|(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|\S)+""")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Config:
+class Config(Record):
     """The file's settings, None where unset. `notes` are for the user to read."""
 
     kernel: Path | None = None

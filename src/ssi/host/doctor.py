@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import os
 import platform
@@ -15,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import BuildError
+from ssi.common.wire import Record
 from ssi.host import probes
 from ssi.host.build.apt import find_mirror
 from ssi.host.packages import Need, Package, read_packages
@@ -51,8 +51,7 @@ class State(enum.StrEnum):
     OPTIONAL = "optional"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Check:
+class Check(Record):
     """One requirement, the finding, and the remedy if the requirement is not met."""
 
     name: str

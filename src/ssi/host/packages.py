@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import glob
 import shutil
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 
 LIST = Path(__file__).with_name("packages.txt")
 
@@ -31,8 +31,7 @@ class Need(enum.Enum):
     OFFER = "offer"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Package:
+class Package(Record):
     """A package, the file that shows its presence, and its purpose."""
 
     name: str

@@ -6,13 +6,13 @@ from __future__ import annotations
 import abc
 import asyncio
 import contextlib
-import dataclasses
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 
 CHUNK = 64 * 1024
 
@@ -23,8 +23,7 @@ class ClusterEnded(SsiError):
     """The cluster does not run any more."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class HostFacts:
+class HostFacts(Record):
     """The facts that only the supervisor knows."""
 
     phases: Mapping[NodeNumber, str]

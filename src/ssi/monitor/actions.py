@@ -4,13 +4,12 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import enum
 
 from ssi.common.errors import SsiError, TimedOut, UsageError
 from ssi.common.nodes import parse_node, parse_nodes
 from ssi.common.signals import parse_signal
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.monitor.access import Access
 
 TIMEOUT_S = 120.0
@@ -32,8 +31,7 @@ class Verb(enum.StrEnum):
     HEAL = "heal"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Action:
+class Action(Record):
     """`word` is the user's text for a node or a signal."""
 
     verb: Verb

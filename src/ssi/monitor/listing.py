@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ssi.common.samples import Node, Process, Usage
 from ssi.common.textfile import make_printable
+from ssi.common.wire import Record
 from ssi.monitor.picture import Contact, Picture
 
 
@@ -43,8 +44,7 @@ class Choice:
     tree: bool = False
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class ProcessRow:
+class ProcessRow(Record):
     """A process with the texts that monitors show."""
 
     process: Process
@@ -53,8 +53,7 @@ class ProcessRow:
     depth: int
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class NodeRow:
+class NodeRow(Record):
     """A node with the texts that monitors show."""
 
     node: int

@@ -9,15 +9,14 @@ from typing import Annotated
 
 from ssi.common.events import Kind
 from ssi.common.samples import Process
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.monitor.picture import Contact, Picture
 
 Check = Callable[[Picture, int], object]
 """Returns whether a step is done, given the last event before the step."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Step:
+class Step(Record):
     """In the texts, {other} is a node that does not run the commands."""
 
     title: str
@@ -116,8 +115,7 @@ STEPS = (
 )  # fmt: skip
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Page:
+class Page(Record):
     """A step as a monitor shows it; only a step that is done has a lesson."""
 
     step: int

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import secrets
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.half import STORAGE_NODES
 from ssi.common.machine import Bmc, Charter, Machine, SharedDisk, derive_key
 from ssi.common.nodes import MAX_NODE
+from ssi.common.wire import Record
 from ssi.host.build.options import Report
 from ssi.host.paths import CHARTER
 from ssi.provision import disks, grub, invitation, san, system
@@ -21,8 +21,7 @@ from ssi.provision.root import check_space, make_root
 from ssi.provision.table import Row
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class InstallOptions:
+class InstallOptions(Record):
     """The administrator's choices for this machine."""
 
     interconnect: str

@@ -26,8 +26,7 @@ PORT = 753
 ANSWER_S = 30
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Invitation:
+class Invitation(wire.Record):
     """The inviting node's address, the new node's number, and the key of their connection."""
 
     host: ipaddress.IPv4Interface

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from pathlib import Path
 
@@ -19,8 +18,7 @@ TABLE = Path("/etc/clustertab")
 HEAD = "# Node\tIP\tMAC\tBootProt (P: PXE, D: own disk)\tInitnode\tBootdevice\n"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Row:
+class Row(wire.Record):
     """A machine; a machine without a boot device boots over the network."""
 
     node: int

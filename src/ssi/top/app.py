@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import os
 import signal
 from collections.abc import Callable, Coroutine
@@ -14,6 +13,7 @@ from typing import Any
 import urwid
 
 from ssi.common.errors import SsiError, UsageError
+from ssi.common.wire import Record
 from ssi.monitor.access import Access
 from ssi.monitor.actions import Action, Verb, perform
 from ssi.monitor.listing import Choice, Order, find_absent
@@ -30,8 +30,7 @@ MAX_LINE = 1000
 CHOOSING = frozenset({"up", "down", "page up", "page down", "home", "end"})
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Question:
+class _Question(Record):
     """A question in the last line; Tab fills in the offer."""
 
     field: urwid.Edit

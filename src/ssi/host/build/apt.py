@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import email
 import itertools
 import os
@@ -13,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.errors import BuildError
+from ssi.common.wire import Record
 from ssi.host.build.command import Command, require_tools, run
 from ssi.host.build.options import Report
 from ssi.host.build.plan import staged
@@ -49,8 +49,7 @@ APT::Architectures:: "{architecture}";
 """
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Source:
+class Source(Record):
     """One entry of the host's lists of package sources."""
 
     uris: tuple[str, ...]
@@ -61,8 +60,7 @@ class Source:
     """A key that is written out in the entry itself."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Mirror:
+class Mirror(Record):
     """A source of Debian's packages, with the key that verifies their signatures."""
 
     uri: str
@@ -199,8 +197,7 @@ def read_acquire_options() -> list[str]:
     return [line for line in lines if wanted.match(line)]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Package:
+class Package(Record):
     """A version of a package that can be downloaded."""
 
     name: str

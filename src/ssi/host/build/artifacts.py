@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import shutil
 from pathlib import Path
 
+from ssi.common.wire import Record
 from ssi.host.build.command import Command, run
 from ssi.host.build.compiled import PRELOADED
 from ssi.host.build.digest import digest_file, digest_files
@@ -28,8 +28,7 @@ MADE = {
 packages into a root."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Artifacts:
+class Artifacts(Record):
     """The artifacts that are built already."""
 
     kernel: Path | None
@@ -39,8 +38,7 @@ class Artifacts:
     """Our own files in that root, for roots that are in use."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class BuildStatus:
+class BuildStatus(Record):
     """One artifact and, if stale, the reason."""
 
     name: str

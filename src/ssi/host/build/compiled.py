@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 from pathlib import Path
 
+from ssi.common.wire import Record
 from ssi.host import paths
 from ssi.host.build import native
 from ssi.host.build.digest import list_files
@@ -48,8 +48,7 @@ ONLY_USED = ("-ffunction-sections", "-fdata-sections", "-Wl,--gc-sections")
 """A product gets only those functions of a shared source file that the product calls."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Product:
+class Product(Record):
     """A file of the root that is compiled from `sources`."""
 
     name: str

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import stat
 import struct
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -12,6 +11,7 @@ from pathlib import PurePath
 from typing import IO
 
 from ssi.common.errors import BuildError
+from ssi.common.wire import Record
 
 MAGIC = b"070701"
 TRAILER = "TRAILER!!!"
@@ -20,8 +20,7 @@ ALIGN = 4
 MAX_SIZE = 0xFFFFFFFF
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Record):
     """A file, directory, link or device of an archive; `mode` says which. All belong to root.
 
     Times are left out, so that the same contents give the same archive.

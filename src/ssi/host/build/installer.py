@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import os
 import shutil
 import tempfile
@@ -16,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ssi.common.errors import BuildError
+from ssi.common.wire import Record
 from ssi.host.build.plan import full_disk
 from ssi.host.paths import is_plain
 from ssi.host.uml.links import Links
@@ -29,8 +29,7 @@ PREFIX = "ssi-install: "
 DONE = "installed"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Installation:
+class Installation(Record):
     """The installer's input files and target disk."""
 
     kernel: Path

@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 from pathlib import Path
 
+from ssi.common.wire import Record
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class BuildOptions:
+
+class BuildOptions(Record):
     """The options of a build, with the defaults of `ssi build all`."""
 
     source: Path | None = None

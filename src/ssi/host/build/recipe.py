@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 import tomllib
 from pathlib import Path
 
 from ssi.common.errors import UsageError
 from ssi.common.textfile import read_text
+from ssi.common.wire import Record
 from ssi.host.paths import IMAGE
 
 DEFAULT = IMAGE / "rootfs/debian"
@@ -17,8 +17,7 @@ DEFAULT = IMAGE / "rootfs/debian"
 LISTS = ("stable", "cluster", "comfort", "leave_out", "keep", "least")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Recipe:
+class Recipe(Record):
     """A recipe's directory and the settings of its recipe.toml."""
 
     directory: Path

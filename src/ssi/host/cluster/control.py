@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import os
 import socket
 import struct
@@ -18,7 +17,7 @@ from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher
-from ssi.common.wire import Message
+from ssi.common.wire import Message, Record
 from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import (
@@ -49,8 +48,7 @@ LEAVE_S = 20.0
 POLL_S = 2.0
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Client:
+class _Client(Record):
     """A client that waits for an answer."""
 
     notify: Callable[[str], None]

@@ -8,7 +8,6 @@ when both were killed, or the whole machine crashed.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import shutil
 import signal
@@ -16,6 +15,7 @@ import time
 from collections.abc import Iterable, Iterator
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.launch import locked
 from ssi.host.cluster.requests import Status
@@ -34,8 +34,7 @@ ANSWERS_WITHIN_S = 5.0
 GUARD = "ssi.host.cluster.guard"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Removed:
+class Removed(Record):
     """A leftover that was removed."""
 
     cluster: int

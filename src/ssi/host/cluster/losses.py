@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Loss:
+class Loss(Record):
     """The loss of one node."""
 
     node: NodeNumber

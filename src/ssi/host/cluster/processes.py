@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Annotated
 
@@ -21,8 +20,7 @@ TABLE = ["/usr/lib/ssi/command", "api-processes"]
 USERS = ["getent", "passwd"]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Process:
+class Process(wire.Record):
     """One process of a node."""
 
     pid: Annotated[int, range(1, 2**63 + 1)]

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 import select
 import signal
@@ -19,7 +18,7 @@ from typing import Any
 from ssi.common import packets, wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.packets import Kind, Packet, Used
-from ssi.common.wire import Message
+from ssi.common.wire import Message, Record
 from ssi.host.cluster.client import explain_missing
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.terminal import raw_terminal
@@ -34,8 +33,7 @@ BACKGROUND_S = 0.3
 """The interval at which a background client checks for its return to the foreground."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Manner:
+class Manner(Record):
     """How a command is run."""
 
     ramdisk: bool = False

@@ -14,14 +14,14 @@ from typing import Any
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
+from ssi.common.wire import Record
 from ssi.host.paths import make_own, runtime_dir, state_dir
 
 FIRST_ID = 10001
 LAST_ID = 19999
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class ClusterSpec:
+class ClusterSpec(Record):
     """A cluster's start options, kept as long as its state directory exists."""
 
     id: int

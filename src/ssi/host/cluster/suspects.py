@@ -6,19 +6,18 @@ This module does no I/O. docs/internals/quorum.md has the reasons.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Mapping
 
 from ssi.common import totem
 from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.silence import Silence
+from ssi.common.wire import Record
 from ssi.host.uml.activity import Activity, Doing
 
 CUT_OFF = "the network came apart, and another side goes on"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Decision:
+class Decision(Record):
     """The host gives a node up."""
 
     node: int

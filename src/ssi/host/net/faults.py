@@ -21,8 +21,7 @@ ALL: Pair = (0, 0)
 """The pair that stands for every pair without an entry of its own."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class LinkFault:
+class LinkFault(wire.Record):
     """The loss and delay of frames from one node to another."""
 
     drop_ppm: Annotated[int, range(PPM + 1)] = 0
@@ -30,8 +29,7 @@ class LinkFault:
     jitter_us: Annotated[int, range(LONGEST_DELAY_US + 1)] = 0
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Faults:
+class Faults(wire.Record):
     """All faults of a network; without arguments: none.
 
     Frames pass only inside one of `groups`; the unlisted nodes form one more group.

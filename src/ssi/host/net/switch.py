@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import enum
 import errno
 import os
@@ -18,6 +17,7 @@ from typing import Self
 from ssi.common.addresses import pack
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.host.build import native
 from ssi.host.net.faults import Faults
 
@@ -52,8 +52,7 @@ class PortKind(enum.IntEnum):
     CLUSTER = 2
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Port:
+class Port(Record):
     """A port of the switch."""
 
     kind: PortKind
@@ -61,8 +60,7 @@ class Port:
     """Of CLUSTER: which of the cluster's uplinks, 0 being that of its first address."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class PortStats:
+class PortStats(Record):
     """A port's counters since the port was plugged in; `in` counts frames from its owner.
 
     A `malformed` frame has no valid length, `spoofed` another sender's address, `unknown` no

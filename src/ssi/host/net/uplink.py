@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import os
 import shutil
 import signal
@@ -17,6 +16,7 @@ from typing import IO
 
 from ssi.common import addresses
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.host.net.published import UDP, Published
 from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
 
@@ -37,8 +37,7 @@ class PortTaken(SsiError):
     code = "port-taken"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Uplink:
+class Uplink(Record):
     """An uplink: its port on the switch, and the address that it serves."""
 
     port: Port

@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import os
 from collections.abc import Mapping, Sequence
 
+from ssi.common.wire import Record
 from ssi.host.uml.process import read_group
 
 _TICKS = os.sysconf("SC_CLK_TCK")
@@ -23,8 +23,7 @@ class Doing(enum.Enum):
     HELD = "held"  # stopped by a signal or a debugger, or waiting for the host's disk
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Activity:
+class Activity(Record):
     """One sample of a node's activity."""
 
     doing: Doing

@@ -3,15 +3,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 import os
 from pathlib import Path
 
 from ssi.common.addresses import wire_argument
+from ssi.common.wire import Record
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class NodeSpec:
+class NodeSpec(Record):
     """The files and settings of a virtual node."""
 
     node: int
@@ -27,8 +26,7 @@ class NodeSpec:
     extra: tuple[str, ...] = ()
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class NodeWires:
+class NodeWires(Record):
     """Descriptors that the UML process inherits."""
 
     console: tuple[int, ...]

@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import enum
 import socket
 import struct
 from collections.abc import Callable
 from pathlib import Path
+
+from ssi.common.wire import Record
 
 MAGIC = 0xCAFEBABE
 HEADER = struct.Struct("=IIiI")
@@ -25,8 +26,7 @@ class Kind(enum.IntEnum):
     USER = 3
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Notification:
+class Notification(Record):
     """One notification."""
 
     kind: Kind

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import dataclasses
 import errno
 import os
 import resource
@@ -13,6 +12,7 @@ import struct
 from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated
 
+from ssi.common.wire import Record
 from ssi.node.base.processes import read_status
 from ssi.node.base.smallfiles import read_record
 
@@ -40,8 +40,7 @@ thread calls the function after opening the file (seccomp_unotify(2)).
 """
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Caller:
+class Caller(Record):
     """Real, effective and saved IDs, and the PID that a signal's receiver sees as the sender."""
 
     pid: Pid

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 import logging
 import os
@@ -11,6 +10,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+from ssi.common.wire import Record
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd
 
@@ -19,8 +19,7 @@ logger = logging.getLogger(__name__)
 _FSOPEN, _FSCONFIG, _CLOEXEC, _SET_STRING = 430, 431, 1, 1
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Feature:
+class Feature(Record):
     """A feature is true if this kernel has the feature."""
 
     name: str

@@ -6,7 +6,6 @@ Pure: bytes in, values out, and the other way round. Numbers are of this machine
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import itertools
 import stat
@@ -14,6 +13,7 @@ import struct
 from collections.abc import Iterable
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 
 
 class Op(enum.IntEnum):
@@ -118,8 +118,7 @@ ERESTARTSYS = 512
 """The answer to an interrupted request: the kernel returns EINTR, or restarts the call."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Request:
+class Request(Record):
     """A request: the operation, the FUSE node and the caller."""
 
     unique: int
@@ -158,8 +157,7 @@ class Request:
         return number
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Attributes:
+class Attributes(Record):
     """The stat fields of a FUSE node. `mtime_ns` also tells the kernel if its cache is stale."""
 
     node: int
@@ -182,8 +180,7 @@ class Attributes:
         )  # fmt: skip
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Record):
     """A name's node, and for how many seconds the kernel need not ask about name and attributes."""
 
     attributes: Attributes

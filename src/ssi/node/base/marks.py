@@ -13,6 +13,7 @@ import hashlib
 import os
 import resource
 
+from ssi.common.wire import Record
 from ssi.node.base.smallfiles import read_bytes
 
 MAX_LINEAGE = (1 << 36) - 1
@@ -46,8 +47,7 @@ def number_name(name: str) -> int:
     return _digest(os.fsencode(name)[:_NAME_BYTES]) % _NAME_MASK + 1 if name else 0
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Mark:
+class Mark(Record):
     """The contents of a mark."""
 
     lineage: int

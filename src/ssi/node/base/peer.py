@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 import os
 import socket
 import struct
 
+from ssi.common.wire import Record
 from ssi.node.base.caller import PidOrZero, Uid
 from ssi.node.base.libc import LIBC
 
@@ -22,8 +22,7 @@ _GROUP = struct.Struct("=I")
 _FEW = 64
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Peer:
+class Peer(Record):
     """A process, and its credentials at the time of connect()."""
 
     pid: PidOrZero

@@ -3,13 +3,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import struct
 from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message
+from ssi.common.wire import Message, Record
 
 MAX_INODE = 2**64 - 1
 
@@ -19,8 +18,7 @@ SIZE = _BOUND.size
 """Bytes of a packed name."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class SocketName:
+class SocketName(Record):
     """The name of one socket."""
 
     inode: Annotated[int, range(MAX_INODE + 1)] = 0

@@ -8,11 +8,11 @@ own clock, or sets a clock that is far off. The uncertainty is half of the round
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 import logging
 import time
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.base.libc import LIBC
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -31,8 +31,7 @@ STEP_S = 0.25
 """A larger difference is not slewed: slewing takes 2000 times as long as the difference."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Sample:
+class Sample(Record):
     """The result of one request: how far the other clock is ahead, and the uncertainty."""
 
     ahead_s: float

@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from ssi.common.wire import Record
 from ssi.node.cluster.quorum import Connection
 
 CPG_TYPE_AGREED = 2
@@ -48,8 +48,7 @@ class _Callbacks(ctypes.Structure):
     _fields_ = (("deliver", _DELIVER), ("change", _CHANGE))
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Change:
+class Change(Record):
     """A change of the group, in node numbers: each node has one process in the group.
 
     `lost` members left together with their node. `merged` members joined together with their node,

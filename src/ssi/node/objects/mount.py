@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 import logging
 import os
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.base import features
 from ssi.node.base.fusechannel import Channel
 from ssi.node.base.libc import LIBC
@@ -29,8 +29,7 @@ MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_BIND = 1, 2, 4, 8, 4096
 MNT_DETACH = 2
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Mount:
+class Mount(Record):
     """A mount. `key` names it in the launcher, and the backing directory (make-userland)."""
 
     path: str

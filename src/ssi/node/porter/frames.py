@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import socket
 import struct
 from collections.abc import Iterable
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 
 MOST_IO = 256 * 1024
 """Bytes read or written at once."""
@@ -132,8 +132,7 @@ class RouteFlag(enum.IntFlag):
     ALL = 4
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Frame:
+class Frame(Record):
     """A frame. In a call, `result` is the offset."""
 
     type: Type
@@ -177,8 +176,7 @@ class Frame:
         return self.data[len(self.data) - self.kept :]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Peer:
+class Peer(Record):
     """A live node, and the tokens by which its porter and this node's porter authenticate."""
 
     owner: int

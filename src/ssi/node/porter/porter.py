@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.addresses import node_address
 from ssi.common.changes import Changes
+from ssi.common.wire import Record
 from ssi.node.cluster.cluster import Cluster, OnChange
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.state.objects import Home
@@ -43,8 +44,7 @@ _OURS = 1 << 57
 """Set in the numbers of ssid's own calls, as opposed to the kernel's requests."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class End:
+class End(Record):
     """An object of this node that another node has open."""
 
     kind: Kind

@@ -7,11 +7,11 @@ The porter keeps each snapshot in a file in RAM, so snapshots survive a killed p
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import struct
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 from ssi.node.porter.frames import Kind
 
 DIRECTORY = Path("/run/ssi/objects")
@@ -20,8 +20,7 @@ _HEAD = struct.Struct("=QQII")
 _OWNER = struct.Struct("=I")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Snapshot:
+class Snapshot(Record):
     """An object's state, as sent by its home (struct frame_kept of native/porter/frame.h)."""
 
     owner: int

@@ -8,7 +8,6 @@ call that the kernel would refuse the caller.
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 import enum
 import errno
 import functools
@@ -18,7 +17,7 @@ import struct
 from collections.abc import Callable, Mapping
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Word
+from ssi.common.wire import Record, Word
 from ssi.node.base.caller import Caller, read_caller, read_memory
 from ssi.node.base.libc import syscall
 from ssi.node.base.processes import join_masks, read_status
@@ -70,8 +69,7 @@ class Role(enum.Enum):
     """The address of the output buffer."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Layout:
+class Layout(Record):
     """A system call on a process."""
 
     number: int

@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.libc import syscall
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
@@ -49,8 +49,7 @@ MEMORY = {os.makedev(1, minor): f"/dev/{name}" for name, minor in _MINORS.items(
 """The devices that are alike on all nodes."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Descriptor:
+class Descriptor(Record):
     """A descriptor of a process."""
 
     fd: Annotated[int, range(MAX_FD)]
@@ -64,8 +63,7 @@ class Descriptor:
     """The earlier descriptor that this descriptor duplicates."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Open:
+class Open(Record):
     """The facts about a descriptor that need no access to its file."""
 
     fd: int

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
-import dataclasses
 import errno
 import fcntl
 import functools
@@ -28,6 +27,7 @@ from pathlib import Path
 from typing import Protocol
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.base import faults, fuse
 from ssi.node.base.fuse import DIRECT_IO, Op
 from ssi.node.base.fusechannel import Answer
@@ -90,8 +90,7 @@ _POLLED = struct.Struct("=II")
 _INIT = struct.Struct("=IIIIIIII40x")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Result:
+class Result(Record):
     """A request's result: a number, negative for an error, and data."""
 
     value: int
@@ -104,8 +103,7 @@ class Result:
         return self
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Wanted:
+class Wanted(Record):
     """A request for a descriptor."""
 
     number: int
@@ -124,7 +122,6 @@ Reopen = Callable[[int], Awaitable[int | None]]
 """Returns the handle for a thread that opens the device by name; None refuses the open."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
 class _Request(fuse.Request):
     """A request that the porter has passed on, and the porter's flags for it."""
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import errno
 import os
 import secrets
@@ -20,7 +19,7 @@ import signal
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid, Uid, read_caller
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import is_ending
@@ -41,8 +40,7 @@ from ssi.node.userland.launcher import wait_freed
 REMEMBERED = 1000
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Child:
+class Child(Record):
     """A child of a process, with the attributes that its placeholder needs."""
 
     pid: Pid

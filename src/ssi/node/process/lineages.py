@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import functools
 import logging
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated
 
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
 from ssi.node.base.marks import read_mark
 from ssi.node.base.processes import GROUP, SESSION, STATE, THREADS, kill, list_pids, read_stat
@@ -34,8 +33,7 @@ STEP_S = 0.05
 LONGEST_STEP_S = 1.0
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Choice:
+class Choice(Record):
     """A choice among the processes of a lineage."""
 
     lineage: Natural

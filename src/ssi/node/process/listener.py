@@ -9,7 +9,6 @@ passes to ssid the calls that need a verdict. The porter repeats unanswered call
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import errno
 import fcntl
 import logging
@@ -17,6 +16,7 @@ import os
 import struct
 from collections.abc import Awaitable, Callable
 
+from ssi.common.wire import Record
 from ssi.node.base.caller import judged, write_memory
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.launcher import LISTENER, Launcher
@@ -46,8 +46,7 @@ def as_int(argument: int) -> int:
     return value - _INT if value >= _INT >> 1 else value
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class HeldCall:
+class HeldCall(Record):
     """A system call that waits."""
 
     id: int
@@ -61,8 +60,7 @@ class HeldCall:
         return as_int(self.arguments[index])
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Verdict:
+class Verdict(Record):
     """A call's outcome: a result, an error number, or (neither) the kernel continues the call."""
 
     result: int = 0

@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import struct
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 
 _ORDER = struct.Struct("=IiQIIII")
 _REPORT = struct.Struct("=IIQq")
@@ -73,8 +73,7 @@ class Report(enum.IntEnum):
     REAPED = 9
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Hello:
+class Hello(Record):
     """The signal settings that a process had before becoming a ghost."""
 
     blocked: int
@@ -111,8 +110,7 @@ def parse_hello(data: bytes) -> Hello:
     return Hello(blocked, ignored, death_signal, keeps)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Got:
+class Got(Record):
     """A signal that a ghost got."""
 
     number: Annotated[int, range(1, 65)]

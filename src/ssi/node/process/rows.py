@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from ssi.common.wire import Record
 from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import count_ran_s, list_pids, list_userland
@@ -16,8 +16,7 @@ MAX_COMMAND = 4096
 """The most characters of a command in a row."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Row:
+class Row(Record):
     """A process."""
 
     pid: int

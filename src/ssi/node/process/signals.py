@@ -11,6 +11,7 @@ import struct
 from pathlib import Path
 from typing import Annotated
 
+from ssi.common.wire import Record
 from ssi.node.base.caller import Caller, Pid, PidOrZero, read_caller
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd
@@ -30,8 +31,7 @@ SEND = 424  # pidfd_send_signal
 SEND_TO_THREAD = 297  # rt_tgsigqueueinfo
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Sending:
+class Sending(Record):
     """A signal on its way to a process, or to one of its threads."""
 
     pid: Pid

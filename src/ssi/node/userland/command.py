@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import functools
 import itertools
 import os
@@ -14,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.userland.launcher import Launcher, Program
@@ -27,8 +27,7 @@ Sink = Callable[[str, bytes], Awaitable[None]]
 """Takes bytes of the output of that name; waits while the receiver does not use them."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Child:
+class Child(Record):
     """A process that was started: the leader of a group, and how to wait for its end."""
 
     pid: int

@@ -6,14 +6,13 @@ from __future__ import annotations
 import array
 import asyncio
 import contextlib
-import dataclasses
 import fcntl
 import os
 import termios
 from collections.abc import Mapping, Sequence
 
 from ssi.common.hostmessages import ConsoleSize
-from ssi.common.wire import CHUNK
+from ssi.common.wire import CHUNK, Record
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_writable
 
@@ -109,8 +108,7 @@ class Output:
         os.close(self._fd)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Streams:
+class Streams(Record):
     """Both ends of a command's standard streams."""
 
     theirs: Sequence[int]

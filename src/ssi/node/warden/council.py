@@ -15,7 +15,7 @@ from ssi.common.arbiter import Arbiter, NodeState, Order, Verdict
 from ssi.common.half import STORAGE_NODES
 from ssi.common.machine import Bmc
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 
 QUIET_S = 1.5
 """Three reports are missing."""
@@ -29,16 +29,14 @@ class Rank(enum.StrEnum):
     VOTER = "voter"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Death:
+class Death(Record):
     """The confirmed end of a boot."""
 
     boot: str
     left: bool = False
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Report:
+class Report(Record):
     """A warden's whole state, which the warden sends to the other wardens again and again."""
 
     node: NodeNumber

@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import errno
 import random
 import socket
 from collections.abc import Callable
 
 from ssi.common.addresses import node_address
+from ssi.common.wire import Record
 from ssi.node.base.smallfiles import on_failure
 
 PORT = 329
@@ -22,8 +22,7 @@ RESERVED = range(512, 1024)
 gate's connections."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Endpoints:
+class Endpoints(Record):
     """Addresses and ports of all nodes' daemons."""
 
     address: Callable[[int], str] = node_address

@@ -3,15 +3,15 @@
 
 from __future__ import annotations
 
-import dataclasses
 import ssl  # asyncio has loaded it already
 import sys
+
+from ssi.common.wire import Record
 
 KEY_BYTES = 32
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Security:
+class Security(Record):
     """The TLS contexts of incoming and of outgoing connections; None: no protection."""
 
     come: ssl.SSLContext | None = None

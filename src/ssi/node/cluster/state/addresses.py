@@ -3,20 +3,19 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable
 
 from ssi.common.addresses import is_cluster_address
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
 MAX_LISTED = 20
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Listed:
+class Listed(Record):
     """An address in the file."""
 
     address: str
@@ -29,8 +28,7 @@ class Listed:
             raise ProtocolError(f"{self.address!r:.40} is no address of a cluster")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Addresses:
+class Addresses(Record):
     """The contents of the file."""
 
     listed: tuple[Listed, ...] = ()

@@ -7,7 +7,7 @@ import dataclasses
 import enum
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.inittab import BEFORE, LEVELS, Entry
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
@@ -31,8 +31,7 @@ class Phase(enum.StrEnum):
     """Every node leaves."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Shutdown:
+class Shutdown(Record):
     """The cluster is to go down at `time`, a Unix time in seconds."""
 
     how: How
@@ -42,8 +41,7 @@ class Shutdown:
     phase: Phase
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Mark:
+class Mark(Record):
     """An entry that has been run to its end: on which node (0: for the cluster), in which life."""
 
     entry: str
@@ -51,8 +49,7 @@ class Mark:
     life: str
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Init:
+class Init(Record):
     """The state of the cluster's init."""
 
     entries: tuple[Entry, ...] = ()

@@ -8,7 +8,6 @@ process of the action ``service`` is names of the distribution's services.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from collections.abc import Collection, Iterable, Iterator
 
@@ -16,7 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.nodes import parse_nodes
 from ssi.common.textfile import split_lines
-from ssi.common.wire import Message
+from ssi.common.wire import Message, Record
 
 LEVELS = "0123456S"
 DEFAULT_LEVEL = "3"
@@ -38,8 +37,7 @@ SHIPPED = ("ssh", "dbus")
 """The services that the file of a new root names, whether they are installed or not."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Record):
     """One line."""
 
     id: str
@@ -75,8 +73,7 @@ class Entry:
         return self.where == "init"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Inittab:
+class Inittab(Record):
     """The whole file. `faults` are the invalid and the doubtful lines, with the reason."""
 
     entries: tuple[Entry, ...]

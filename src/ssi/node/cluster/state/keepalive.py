@@ -9,7 +9,7 @@ from typing import Annotated
 
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation, Positive
 from ssi.node.cluster.state.program import Program, Spread
 from ssi.node.cluster.state.slots import ENDS, MAX_SLOTS, UNKNOWN, Mode, Slot, SlotState
@@ -18,8 +18,7 @@ from ssi.node.cluster.state.view import NodeState, View
 SlotCount = Annotated[int, range(1, MAX_SLOTS + 1)]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Keepalive:
+class Keepalive(Record):
     """Keepalive's state. `revision` grows with each change that outlives the cluster's life."""
 
     mode: Mode = Mode.ON

@@ -11,6 +11,7 @@ from typing import Annotated
 from ssi.common.addresses import is_ipv6
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
@@ -41,8 +42,7 @@ Ports = Mapping[str, tuple[Port, ...]]
 """Ports by address or wildcard."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Listening:
+class Listening(Record):
     """The ports of one node; `boot` is the node's boot ID."""
 
     node: NodeNumber
@@ -55,8 +55,7 @@ class Listening:
             raise ProtocolError(f"node{self.node} listens on {count} ports")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Listeners:
+class Listeners(Record):
     """The ports of all nodes."""
 
     nodes: tuple[Listening, ...] = ()

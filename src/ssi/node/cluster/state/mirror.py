@@ -7,12 +7,12 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 
 from ssi.common.half import STORAGE_NODES, Half
+from ssi.common.wire import Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Mirror:
+class Mirror(Record):
     """The fields name nodes by their boot IDs, so a confirmed death needs no operation here."""
 
     offered: Mapping[str, Half] = dataclasses.field(default_factory=dict)

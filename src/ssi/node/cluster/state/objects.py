@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
@@ -66,8 +67,7 @@ def check_name(table: Table, name: str) -> str:
     return name
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Home:
+class Home(Record):
     """A node, in one of its boots."""
 
     node: NodeNumber
@@ -86,8 +86,7 @@ class Home:
 Homes = Mapping[str, Home]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Objects:
+class Objects(Record):
     """The homes of all objects."""
 
     homes: Mapping[Table, Homes] = dataclasses.field(

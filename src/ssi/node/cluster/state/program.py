@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import signal
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.nodes import NodeNumber, parse_nodes
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 
 MAX_TEXT = 1000
 """Characters of path, arguments and all else that is text, together."""
@@ -39,8 +38,7 @@ class Spread(enum.StrEnum):
     """One instance is on each node that the program may run on."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Program:
+class Program(Record):
     """One registration."""
 
     name: str

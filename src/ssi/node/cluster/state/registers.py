@@ -10,7 +10,7 @@ from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message
+from ssi.common.wire import Message, Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
@@ -20,8 +20,7 @@ MAX_VALUE = 512
 MAX_NUMBER = 2**62
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Registers:
+class Registers(Record):
     """All registers."""
 
     values: Mapping[str, str] = dataclasses.field(default_factory=dict)

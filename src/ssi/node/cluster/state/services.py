@@ -7,11 +7,11 @@ no other line names. Init does not start a service that no line names.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable
 
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 from ssi.node.cluster.state.inittab import Entry, is_service, list_services
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
@@ -31,8 +31,7 @@ def _check_name(name: str) -> None:
         raise ProtocolError(f"{name!r:.80} is no name of a service")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Service:
+class Service(Record):
     """An installed service, and the runlevels for which it is enabled."""
 
     name: str
@@ -42,8 +41,7 @@ class Service:
         _check_name(self.name)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Claim:
+class Claim(Record):
     """A node that runs a service, or is about to start or to stop it; `boot` is the boot ID."""
 
     service: str
@@ -54,8 +52,7 @@ class Claim:
         _check_name(self.service)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Services:
+class Services(Record):
     """All services, in the order in which they are started."""
 
     installed: tuple[Service, ...] = ()

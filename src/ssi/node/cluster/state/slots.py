@@ -7,11 +7,10 @@ run has a number of its own, so an operation about a former run changes nothing.
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.view import View
 
 MAX_SLOTS = 200
@@ -55,8 +54,7 @@ class SlotState(enum.StrEnum):
 ENDS = frozenset({SlotState.SHUTDOWN, SlotState.ENDING, SlotState.LEAVING})
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Slot:
+class Slot(Record):
     """An instance of a program."""
 
     number: Natural = 0

@@ -6,6 +6,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
+from ssi.common.wire import Record
 from ssi.node.cluster.state.addresses import Addresses
 from ssi.node.cluster.state.init import Init
 from ssi.node.cluster.state.keepalive import Keepalive
@@ -20,8 +21,7 @@ from ssi.node.cluster.state.timeline import Timeline
 from ssi.node.cluster.state.view import View
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class State:
+class State(Record):
     """The replicated state."""
 
     view: View = dataclasses.field(default_factory=View)

@@ -8,6 +8,7 @@ import dataclasses
 from ssi.common.events import Event, Kind
 from ssi.common.nodes import NodeNumber, fold_nodes
 from ssi.common.textfile import make_printable
+from ssi.common.wire import Record
 from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.operation import Operation, Positive
 from ssi.node.cluster.state.view import NodeState, View
@@ -18,8 +19,7 @@ REMEMBERED = 100
 MAX_TEXT = 200
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Timeline:
+class Timeline(Record):
     """A move is an operation of its own; the other events follow from other operations."""
 
     events: tuple[Event, ...] = ()

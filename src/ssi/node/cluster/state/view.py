@@ -8,7 +8,7 @@ import enum
 from collections.abc import Collection, Mapping
 
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation, Positive
 
 HISTORY = 256
@@ -50,8 +50,7 @@ PREDECESSORS: Mapping[NodeState, Collection[NodeState]] = {
 """The states from which a node may enter each state; COMINGUP has an operation of its own."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Node:
+class Node(Record):
     """The state of one node; `boot` is its boot ID, `since` is a Unix time in seconds."""
 
     state: NodeState
@@ -59,8 +58,7 @@ class Node:
     since: float
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Transition:
+class Transition(Record):
     """One node's change from one state to another, and the view from then on."""
 
     number: Natural
@@ -77,8 +75,7 @@ class Transition:
         return (self.was is NodeState.UP) != (self.now is NodeState.UP)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Event:
+class Event(Record):
     """A nodeup or nodedown whose script has not been run to its end yet."""
 
     number: Natural
@@ -86,8 +83,7 @@ class Event:
     node: NodeNumber
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class View:
+class View(Record):
     """The membership. `number` grows by one with each change of `members`."""
 
     number: Natural = 0

@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import json
 from collections.abc import Mapping
 
 from ssi.common.nodes import fold_nodes
+from ssi.common.wire import Record
 from ssi.node.userland.local import Output
 
 NODE_MOST = 1024 * 1024
@@ -22,8 +22,7 @@ FAILED = 255
 """The status of a node where the command did not come to its end."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Outcome:
+class Outcome(Record):
     """How the command ended on a node; `trouble` says why the command did not finish."""
 
     status: int

@@ -13,7 +13,6 @@ at the third line: a forged image could have CRIU, which is root, do anything.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 import hmac
 import os
@@ -23,7 +22,7 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError, SsiError
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid, Uid
 from ssi.node.migration.criu.clocks import Clocks
 from ssi.node.migration.files.belongings import Belongings
@@ -44,8 +43,7 @@ class BadFile(SsiError):
     code = "bad-file"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Image:
+class Image(Record):
     name: str
     size: Natural
     digest: str
@@ -55,8 +53,7 @@ class Image:
             raise ProtocolError(f"an image called {self.name!r:.60}")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Saved:
+class Saved(Record):
     """A file's description of its process."""
 
     pid: Pid

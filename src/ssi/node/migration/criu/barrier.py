@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 from ssi.node.base.accepting import accept, attend
 from ssi.node.base.peer import read_peer
 from ssi.node.base.waiting import close_by_thread
@@ -63,8 +64,7 @@ class Verdict(enum.IntEnum):
     STAND_IN = 6
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Answer:
+class Answer(Record):
     """The answer to one question."""
 
     verdict: Verdict

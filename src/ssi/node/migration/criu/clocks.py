@@ -7,17 +7,15 @@ process that has moved before has other clocks than that node.
 
 from __future__ import annotations
 
-import dataclasses
 import time
 
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.smallfiles import read_text
 
 SECOND = 10**9
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Clocks:
+class Clocks(Record):
     """The readings of a process's clocks at one moment, in nanoseconds."""
 
     monotonic: Natural

@@ -11,7 +11,6 @@ from __future__ import annotations
 import bisect
 import contextlib
 import ctypes
-import dataclasses
 import errno
 import os
 import stat
@@ -20,7 +19,7 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message, Natural
+from ssi.common.wire import Message, Natural, Record
 from ssi.node.base.libc import LIBC
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files.links import DELETED, find_link
@@ -37,8 +36,7 @@ class _Handle(ctypes.Structure):
     )  # fmt: skip
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class File:
+class File(Record):
     """A named file that a process uses."""
 
     path: str
@@ -92,8 +90,7 @@ def _rights_of(status: os.stat_result) -> str:
 Mapping_ = tuple[int, int, File | None]
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Belongings:
+class Belongings(Record):
     """All files of one process."""
 
     program: File

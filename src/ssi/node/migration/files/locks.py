@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import errno
 import fcntl
 import itertools
@@ -20,7 +19,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
 from ssi.node.base.processes import is_ending, kill, list_pids
 from ssi.node.base.smallfiles import read_bytes, read_record, read_text
@@ -47,8 +46,7 @@ KINDS = frozenset({"FLOCK", "POSIX", "OFDLCK"})
 """The kernel's names for the kinds of locks that can move."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Lock:
+class Lock(Record):
     """A process's lock on a file, or on a part of a file."""
 
     kind: str
@@ -127,8 +125,7 @@ def end_takers(move: str) -> None:
         kill(pid)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Waiter:
+class Waiter(Record):
     """A process that waits for a lock."""
 
     node: int

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import json
 import logging
 import mmap
@@ -107,8 +106,7 @@ def _misses(pid: int) -> bool:
     return False
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Pager:
+class Pager(wire.Record):
     """A pager, and the node from which the pager fetches."""
 
     process: Watched

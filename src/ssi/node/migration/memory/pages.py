@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import dataclasses
 import enum
 import mmap
 import os
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ssi.common.errors import ProtocolError
+from ssi.common.wire import Record
 from ssi.node.base.libc import syscall
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields
 
@@ -62,8 +62,7 @@ def _receive_into(connection: socket.socket, view: memoryview) -> None:
         raise ProtocolError("the pages have no end")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class _Entry:
+class _Entry(Record):
     """Consecutive pages and their flags."""
 
     address: int
@@ -153,8 +152,7 @@ class _Memory:
             self._path.unlink()
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Received:
+class Received(Record):
     """How much came, and how long that took: from the first word of pages to the last page."""
 
     pages: int = 0

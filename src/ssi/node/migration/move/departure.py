@@ -40,8 +40,7 @@ class Stage(enum.IntEnum):
     """The move is over: the process has left."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Plan:
+class Plan(wire.Record):
     """The ghost and the descriptors that a leaving process leaves on this node."""
 
     kind: Kind | str = ""
@@ -72,7 +71,7 @@ class Departure(Progress):
     children: Sequence[Child] = ()
     shared: Collection[int] = ()
     """The descriptors whose files or peers other processes had when the process was frozen."""
-    plan: Plan = Plan()
+    plan: Plan = dataclasses.field(default_factory=Plan)
     course: Course = dataclasses.field(default_factory=Course)
 
     @property

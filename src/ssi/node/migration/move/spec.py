@@ -3,10 +3,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
 from ssi.node.migration.criu.clocks import Clocks
 from ssi.node.migration.files.locks import Lock
@@ -16,8 +15,7 @@ from ssi.node.process.family import Child
 from ssi.node.process.lifecycle.ghost import Ghost
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class File:
+class File(Record):
     """The object to which a descriptor of the remote device is to lead."""
 
     entry: Natural
@@ -40,8 +38,7 @@ class File:
         return self.ghost == ghost.id and not self.process
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Spec:
+class Spec(Record):
     """The whole description of a moving process."""
 
     pid: Pid

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import ipaddress
 import socket
 import struct
@@ -18,7 +17,7 @@ from ssi.common.addresses import (
     pack,
 )
 from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.listeners import Protocol
 
 Number = Annotated[int, range(2**16)]
@@ -57,8 +56,7 @@ def read_address(packed: bytes) -> str:
     return socket.inet_ntop(socket.AF_INET6, packed)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Connection:
+class Connection(Record):
     """Addresses and ports of this end and of the other one."""
 
     own: str

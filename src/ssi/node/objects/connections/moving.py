@@ -3,13 +3,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 from ssi.node.base.smallfiles import read_text, replace_file
 from ssi.node.cluster.state.listeners import Port
 from ssi.node.objects.connections.connection import Connection
@@ -17,8 +16,7 @@ from ssi.node.objects.connections.connection import Connection
 DIRECTORY = Path("/run/ssi/connections")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Moving:
+class Moving(Record):
     """The connections and listening ports of a moving process."""
 
     connections: Sequence[Connection] = ()

@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import socket
 import struct
 from collections.abc import Collection, Iterator
 
+from ssi.common.wire import Record
 from ssi.node.base.netlink import Netlink
 from ssi.node.cluster.state.listeners import Port, Protocol
 from ssi.node.objects.connections.connection import NUMBERS, Connection, read_address
@@ -26,8 +26,7 @@ _REPAIR = 19
 _BEGINS, _UNCONNECTED, _LISTENS = 3, 7, 10
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Socket:
+class Socket(Record):
     """A socket that is bound or connected."""
 
     protocol: Protocol

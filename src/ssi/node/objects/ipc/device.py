@@ -8,7 +8,6 @@ each segment.
 from __future__ import annotations
 
 import ctypes
-import dataclasses
 import errno
 import fcntl
 import os
@@ -16,7 +15,7 @@ import struct
 from pathlib import Path
 from typing import Annotated
 
-from ssi.common.wire import Natural, Word
+from ssi.common.wire import Natural, Record, Word
 from ssi.node.base.libc import LIBC
 
 DEVICE = Path("/dev/segments")
@@ -36,8 +35,7 @@ DESTROYED = 0o1000
 """SHM_DEST in the mode: the segment is removed, and lasts until its last detach."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Segment:
+class Segment(Record):
     """A segment on one node. `nattch` counts that node's attachments; sizes are in bytes."""
 
     id: Identifier

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import dataclasses
 import socket
 import struct
 
+from ssi.common.wire import Record
 from ssi.node.base.caller import read_caller
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.signals import deliver
@@ -25,8 +25,7 @@ COME, REMOVED = b"\1", b"\2"
 _EVENT = struct.Struct("=IIQ32s")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Note:
+class Note(Record):
     """A registration for a notification."""
 
     number: int

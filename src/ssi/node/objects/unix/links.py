@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
 import enum
 import os
 import socket
 import struct
 from collections.abc import Sequence
 
+from ssi.common.wire import Record
 from ssi.node.base.peer import Peer
 from ssi.node.base.socketnames import NAMELESS, SocketName
 from ssi.node.base.tasks import Tasks
@@ -36,8 +36,7 @@ class Role(enum.IntEnum):
 _NONBLOCK = 1
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class LinkSpec:
+class LinkSpec(Record):
     """A connection to make: the IDs to use, and the other node in one of its boots."""
 
     role: Role

@@ -20,7 +20,7 @@ from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
-from ssi.common.wire import Errno
+from ssi.common.wire import Errno, Record
 from ssi.node.base import faults, fuse
 from ssi.node.base.caller import read_caller
 from ssi.node.base.peer import Peer
@@ -77,8 +77,7 @@ class Connected(wire.Record):
     landing: Address
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Sought:
+class Sought(Record):
     """A Unix socket that a process looks for, and that this kernel does not have."""
 
     number: int

@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import re
 
+from ssi.common.wire import Record
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.init import Mark, Phase
 from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
@@ -15,8 +15,7 @@ from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Task:
+class Task(Record):
     """An entry to be run. `key` stays the same as long as the entry need not be run again."""
 
     key: str

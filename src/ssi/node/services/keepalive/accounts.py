@@ -3,18 +3,17 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.base.smallfiles import read_text
 from ssi.node.userland.root import SYSROOT
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Account:
+class Account(Record):
     """The account under which a program runs."""
 
     user: str

@@ -8,7 +8,6 @@ maybe ``critical``.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import shlex
 import signal
@@ -17,21 +16,20 @@ from typing import Any
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import split_lines
+from ssi.common.wire import Record
 from ssi.node.cluster.state.program import Program
 
 LOGS = "/var/log/keepalive"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Member:
+class Member(Record):
     """A program of a group."""
 
     file: str
     critical: bool
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Group:
+class Group(Record):
     """A group's file."""
 
     name: str

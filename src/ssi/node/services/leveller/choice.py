@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Natural
+from ssi.common.wire import Natural, Record
 
 PHANTOM = 0.3
 """Load expected on the target besides the process itself: no process moves between similar
@@ -39,8 +39,7 @@ BUSY = 0.3
 """A share of a CPU: a process that wants less is not worth a move."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Load:
+class Load(Record):
     """The load of one node."""
 
     wanted: float
@@ -74,8 +73,7 @@ class Load:
         return waits / self.speed * (1 + (THRASHING - 1) * short)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Job:
+class Job(Record):
     """A process that may move."""
 
     pid: int
@@ -101,8 +99,7 @@ class Job:
         return MOVE_S + self.memory_mib / MOVED_MIB_S
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Move:
+class Move(Record):
     """A move that the leveller has chosen."""
 
     job: Job

@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import random
 from collections.abc import Collection, Iterable, Mapping
 
 from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Record
 from ssi.node.services.leveller.choice import Load
 
 LISTENERS = 2
@@ -23,16 +23,14 @@ def limit_age(nodes: int) -> float:
     return 3.0 + 1.5 * math.log2(max(1, nodes))
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class News:
+class News(Record):
     """A node's load at one time."""
 
     load: Load
     seen_s: float
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Rumor:
+class Rumor(Record):
     """News in the form that other nodes receive."""
 
     node: NodeNumber

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import time
 from collections.abc import Collection, Sequence
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -23,8 +23,7 @@ SETTLES_S = 1.5
 """A node's measurement includes a process this long after the process was sent there."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Expected:
+class Expected(Record):
     """A process that was sent to a node, which may not have seen it yet."""
 
     sent_s: float

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import dataclasses
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from ssi.common.wire import Record
 from ssi.node.base.listening import DIRECTORY
 from ssi.node.base.processes import STATE, count_ran_s, read_stat
 from ssi.node.base.smallfiles import write_bytes
@@ -66,8 +66,7 @@ def find_program(pid: int) -> int:
     return Path(f"/proc/{pid}/exe").stat().st_ino
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Placement:
+class Placement(Record):
     """Where a program begins."""
 
     node: int

@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 from collections.abc import Mapping
 
+from ssi.common.wire import Record
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Job, Load
 
@@ -36,8 +36,7 @@ def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
             return f"node{source} was leaving the cluster"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Standing:
+class Standing(Record):
     """The facts about a process that stays."""
 
     node: int

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.wire import Record
 from ssi.node.base.caller import Caller, Pid
 from ssi.node.base.pids import RANGE, origin_of
 from ssi.node.base.processes import GROUP, PARENT, SESSION, list_pids, read_stat
@@ -70,8 +71,7 @@ PREPARE_S = 5.0
 ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Newcomer:
+class Newcomer(Record):
     """A process that a leveller has sent here."""
 
     time_s: float

@@ -4,19 +4,18 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import hashlib
 from pathlib import Path
 
 from ssi.common.addresses import node_address
+from ssi.common.wire import Record
 
 PREFIX = "nqn.2002-11.ssi:"
 TARGET = Path("/sys/kernel/config/nvmet")
 CONTROLLERS = Path("/sys/class/nvme")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Export:
+class Export(Record):
     """A disk that a node serves. Exports of one name are paths to one device."""
 
     name: str

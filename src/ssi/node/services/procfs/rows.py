@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import time
 from collections.abc import Sequence
 
@@ -45,8 +44,7 @@ def boot_time() -> float:
     return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Memory:
+class Memory(Record):
     """A process's command line and environment, and the owner who may read them."""
 
     cmdline: bytes = b""
@@ -56,8 +54,7 @@ class Memory:
     """The owner is root if the process must not be inspected."""
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Row:
+class Row(Record):
     """A process: the texts of its stat and status, a character for each byte, and its memory."""
 
     pid: Pid
