@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Limits, scheduling and CPU affinity of foreign processes.
+"""Groups, limits, scheduling and CPU affinity of foreign processes.
 
 The ssid of the process's node makes the call with the caller's bytes. That ssid first refuses any
 call that the kernel would refuse the caller.
@@ -94,6 +94,11 @@ class Layout(Record):
 
 
 LAYOUTS: Mapping[str, Layout] = {
+    "getpgid": Layout(121, (Role.PID,)),
+    "getsid": Layout(124, (Role.PID,)),
+    # A group's or a user's processes are looked for on the caller's node only.
+    "getpriority": Layout(140, (os.PRIO_PROCESS, Role.PID)),
+    "setpriority": Layout(141, (os.PRIO_PROCESS, Role.PID, Role.VALUE)),
     "sched_setparam": Layout(142, (Role.PID, Role.GIVEN), _PRIORITY.size),
     "sched_getparam": Layout(143, (Role.PID, Role.TAKEN), _PRIORITY.size),
     "sched_setscheduler": Layout(144, (Role.PID, Role.VALUE, Role.GIVEN), _PRIORITY.size),
@@ -277,6 +282,15 @@ def _refuse_unknown() -> None:
     raise OSError(errno.EINVAL, "unknown policy, priority or flag")
 
 
+def _allows_nice(attempt: Attempt, target: Caller) -> bool:
+    if not owns(attempt.caller, target, 0):
+        return False
+    nice, was = max(-20, as_int(attempt.value)), os.getpriority(os.PRIO_PROCESS, attempt.pid)
+    if attempt.caller.uids[1] and nice < was:
+        raise PermissionError(errno.EACCES, "not allowed")
+    return True
+
+
 def _allows_affinity(attempt: Attempt, target: Caller) -> bool:
     return not attempt.given or owns(attempt.caller, target, _read_capabilities(attempt.pid))
 
@@ -339,4 +353,5 @@ _RULES: Mapping[str, Callable[[Attempt, Caller], bool]] = {
     "sched_setparam": _allows_policy, "sched_setscheduler": _allows_policy,
     "sched_setaffinity": _allows_affinity, "prlimit64": _allows_limit,
     "sched_setattr": _allows_attributes, "ioprio_set": _allows_io_priority,
+    "setpriority": _allows_nice,
 }  # fmt: skip

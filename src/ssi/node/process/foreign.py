@@ -8,7 +8,8 @@ import dataclasses
 import errno
 import os
 import signal
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import TypeVar
 
 from ssi.common.errors import NodeLost
@@ -21,7 +22,7 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
-from ssi.node.process.inquiries import NOBODY, About, Inquiry, Refusal, Reply, Signal, reply_to
+from ssi.node.process.inquiries import NOBODY, Inquiry, Refusal, Reply, Signal, reply_to
 from ssi.node.process.jobcontrol import group_of, list_group, list_people, session_of
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 from ssi.node.process.location import Locator
@@ -37,14 +38,6 @@ S = TypeVar("S", bound=Signal)
 
 # x86-64
 KILL, TKILL, TGKILL, SIGQUEUE, TGSIGQUEUE = 62, 200, 234, 129, 297
-GETPGID, GETSID, GETPRIORITY, SETPRIORITY = 121, 124, 140, 141
-
-QUESTIONS: Mapping[About, Callable[[int], int]] = {
-    "pgid": os.getpgid,
-    "sid": os.getsid,
-    # The system call's scale: 40 (nice -20) to 1 (nice 19).
-    "priority": lambda pid: 20 - os.getpriority(os.PRIO_PROCESS, pid),
-}
 
 
 class Foreign:
@@ -61,9 +54,7 @@ class Foreign:
         """The results of sent signals, so that ssid sends no signal twice."""
         self.judges: dict[int, Judge] = {
             KILL: self._kill, TKILL: self._tkill, TGKILL: self._tgkill, SIGQUEUE: self._sigqueue,
-            TGSIGQUEUE: self._tgsigqueue, GETPGID: lambda call: self._ask_about(call, 0, "pgid"),
-            GETSID: lambda call: self._ask_about(call, 0, "sid"),
-            GETPRIORITY: self._getpriority, SETPRIORITY: self._setpriority,
+            TGSIGQUEUE: self._tgsigqueue,
         }  # fmt: skip
         """The judge for each system call number."""
         ics.serve(
@@ -72,8 +63,7 @@ class Foreign:
             inquiries.SignalGroup.answered_by(self._answer_signal_group),
             inquiries.SignalAll.answered_by(self._answer_signal_all),
             inquiries.WasSent.answered_by(self._answer_sent),
-            inquiries.GetProperty.answered_by(self.pass_on(self._answer_about)),
-            inquiries.Renice.answered_by(self.pass_on(self._answer_renice)),
+            inquiries.Locate.answered_by(self.pass_on(self._answer_locate)),
         )
 
     async def judge(self, call: HeldCall) -> Verdict:
@@ -93,7 +83,7 @@ class Foreign:
 
         A low PID, which each node has for itself, means the process on this node.
         """
-        reply = await self.ask_where(inquiries.GetProperty(pid, "pgid"))
+        reply = await self.ask_where(inquiries.Locate(pid))
         return None if reply.error else reply.node
 
     async def ask_where(self, request: Inquiry) -> Reply:
@@ -111,10 +101,8 @@ class Foreign:
                 break
         return reply
 
-    async def _ask(self, request: Inquiry) -> Verdict:
-        """Return the verdict on a call that names a process."""
-        reply = await self.ask_where(request)
-        return Verdict(reply.result, reply.error)
+    async def _answer_locate(self, request: inquiries.Locate) -> Reply:
+        return TAKEN if Path(f"/proc/{request.pid}").exists() else NOBODY
 
     def pass_on(
         self, answer: Callable[[R], Awaitable[Reply]]
@@ -220,7 +208,8 @@ class Foreign:
         if not 0 <= number <= MAX_SIGNAL:
             return Verdict(error=errno.EINVAL)
         sending = Sending(thread, thread, number, b"", read_caller(call.thread))
-        return await self._ask(self._make(inquiries.SignalThread, call, sending))
+        reply = await self.ask_where(self._make(inquiries.SignalThread, call, sending))
+        return Verdict(error=reply.error)
 
     async def _tgkill(self, call: HeldCall) -> Verdict:
         pid, thread, number = (call.int_at(index) for index in range(3))
@@ -376,45 +365,6 @@ class Foreign:
             pid for pid in list_people()
             if pid not in spared and not self._locator.only_holds_pid(pid)
         ]  # fmt: skip
-
-    # -- questions -------------------------------------------------------------------------------
-
-    async def _ask_about(self, call: HeldCall, index: int, what: About) -> Verdict:
-        pid = call.int_at(index)
-        if pid < 0:
-            return Verdict(error=errno.ESRCH)
-        if self.is_here(call, pid):
-            return CONTINUE
-        return await self._ask(inquiries.GetProperty(pid, what))
-
-    async def _answer_about(self, request: inquiries.GetProperty) -> Reply:
-        return reply_to(lambda: Reply(result=QUESTIONS[request.what](request.pid)))
-
-    async def _getpriority(self, call: HeldCall) -> Verdict:
-        # A group's or a user's processes are looked for here only.
-        if call.int_at(0) != os.PRIO_PROCESS:
-            return CONTINUE
-        return await self._ask_about(call, 1, "priority")
-
-    async def _setpriority(self, call: HeldCall) -> Verdict:
-        which, pid, nice = (call.int_at(index) for index in range(3))
-        if which != os.PRIO_PROCESS or pid < 0 or self.is_here(call, pid):
-            return CONTINUE
-        caller = read_caller(call.thread)
-        return await self._ask(inquiries.Renice(pid, max(-20, min(19, nice)), caller))
-
-    async def _answer_renice(self, request: inquiries.Renice) -> Reply:
-        pid, nice, uid = request.pid, request.nice, request.caller.uids[1]
-
-        def renice() -> None:
-            owner = read_caller(pid)
-            if uid and uid not in owner.uids[:2]:
-                raise PermissionError(errno.EPERM, "not allowed")
-            if uid and nice < os.getpriority(os.PRIO_PROCESS, pid):
-                raise PermissionError(errno.EACCES, "not allowed")
-            os.setpriority(os.PRIO_PROCESS, pid, nice)
-
-        return reply_to(renice)
 
 
 def is_restorer(thread: int) -> bool:

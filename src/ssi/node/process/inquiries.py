@@ -5,12 +5,11 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Sequence
-from typing import Annotated, Literal
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Errno, Natural, Record
-from ssi.node.base.caller import Caller, Pid, PidOrZero
+from ssi.node.base.caller import Pid, PidOrZero
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.process.signals import Sending
 
@@ -102,13 +101,5 @@ class WasSent(Request[bool], kind="signal-sent"):
     once: str
 
 
-About = Literal["pgid", "sid", "priority"]
-
-
-class GetProperty(Inquiry, kind="about"):
-    what: About
-
-
-class Renice(Inquiry, kind="renice"):
-    nice: Annotated[int, range(-20, 20)]
-    caller: Caller
+class Locate(Inquiry, kind="locate"):
+    """Succeed if the process exists; the reply names its node."""

@@ -14,7 +14,6 @@ import contextlib
 import itertools
 import logging
 import os
-import signal
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -23,7 +22,7 @@ from typing import NamedTuple
 from ssi.common.errors import SsiError
 from ssi.node.base import features
 from ssi.node.base.pids import any_pid, origin_of
-from ssi.node.base.processes import is_ending
+from ssi.node.base.processes import is_ending, kill
 from ssi.node.base.smallfiles import forget_file
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.rpc import Rpc
@@ -204,8 +203,9 @@ class StandIns(Driver[StandIn]):
             if children is not None:
                 client.adopt(children)
         except (OSError, SsiError) as error:
-            if isinstance(error, TimeoutError):
-                _kill(one.pid if client.pid else self.client_of(one.parent).pid_of(one.job))
+            pid = one.pid if client.pid else self.client_of(one.parent).pid_of(one.job)
+            if pid and isinstance(error, TimeoutError):
+                kill(pid)
             client.close()
             if not place:
                 self._orphan_below(one)
@@ -244,7 +244,8 @@ class StandIns(Driver[StandIn]):
         client.end()
         if not await wait_at_most(END_S, parent.wait(one.job)):
             logger.warning("stand-in %d does not end, and is killed", one.pid)
-            _kill(parent.pid_of(one.job))
+            if pid := parent.pid_of(one.job):
+                kill(pid)
             if not await wait_at_most(KILLED_S, parent.wait(one.job)):
                 logger.error("stand-in %d cannot be killed", one.pid)
                 self.apply(one, life.on_survive)
@@ -312,12 +313,6 @@ def _listen(path: str) -> socket.socket:
     listener.bind(path)
     listener.listen()
     return listener
-
-
-def _kill(pid: int | None) -> None:
-    if pid:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
 
 
 def _mounts_of(pid: int) -> int:

@@ -115,7 +115,7 @@ class Arrival(Progress):
         self.step = step
         self._changes.notify()
 
-    def hear(self, verdict: Outcome) -> None:
+    def on_verdict(self, verdict: Outcome) -> None:
         """Take the source's verdict; a refusal also ends a restore."""
         self.verdict = self.verdict or verdict
         if self.step is TargetStep.RESTORE and verdict is not Outcome.NOBODY:

@@ -81,9 +81,9 @@ class Reception:
         try:
             has_left = await self._rpc.ask(arrival.source, request, timeout_s=FOREVER_S)
         except NodeLost:
-            arrival.hear(Outcome.NOBODY)
+            arrival.on_verdict(Outcome.NOBODY)
         else:
-            arrival.hear(Outcome.YES if has_left else Outcome.UNKNOWN)
+            arrival.on_verdict(Outcome.YES if has_left else Outcome.UNKNOWN)
 
     async def _ask_ghost(self, arrival: Arrival, dead: int) -> Outcome:
         spec = arrival.spec
@@ -104,5 +104,5 @@ class Reception:
     async def _answer_end(self, request: messages.EndArrival, _: Call) -> None:
         await self.ready.wait()
         if arrival := self.all.get(request.move):
-            arrival.hear(Outcome.YES if request.continues else Outcome.NO)
+            arrival.on_verdict(Outcome.YES if request.continues else Outcome.NO)
             await arrival.wait_over()
