@@ -17,7 +17,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "../lib/local.h"
+#include "../lib/closed.h"
 #include "saved.h"
 
 static const char NAME[] = "checkpoint";
@@ -84,15 +84,13 @@ static int write_file(void)
 static int sync_directory(void)
 {
 	char copy[PATH_MAX];
-	int directory, failure;
+	CLOSED int directory = -1;
 
 	(void)strcpy(copy, path);
 	directory = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 	if (directory < 0)
 		return 0;	/* the caller may have write permission without read permission */
-	failure = fsync(directory) ? errno : 0;
-	close(directory);
-	return failure;
+	return fsync(directory) ? errno : 0;
 }
 
 /* Returns 0 or an errno. */

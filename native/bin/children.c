@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <sys/wait.h>
 
+#include "../lib/closed.h"
+
 /* The kernel's own /proc: the cluster's /proc lists the body's children. */
 #define OWN_CHILDREN "/run/ssi/proc/thread-self/children"
 
@@ -30,7 +32,7 @@ static int wait_status_of(const siginfo_t *info)
 
 void scan_children(void (*tell)(pid_t pid, int status))
 {
-	FILE *list = fopen(OWN_CHILDREN, "re");
+	FCLOSED FILE *list = fopen(OWN_CHILDREN, "re");
 	int pid;
 
 	while (list && fscanf(list, "%d", &pid) == 1) {
@@ -40,8 +42,6 @@ void scan_children(void (*tell)(pid_t pid, int status))
 		    info.si_pid)
 			tell(pid, wait_status_of(&info));
 	}
-	if (list)
-		(void)fclose(list);
 }
 
 bool reap_child(pid_t pid)

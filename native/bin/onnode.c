@@ -31,6 +31,7 @@
 
 #include "children.h"
 #include "ghost.h"
+#include "../lib/closed.h"
 #include "../lib/local.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
@@ -280,12 +281,10 @@ static void take_signals(void)
 static uint64_t read_ignored(void)
 {
 	char text[4096];
-	const int fd = open(OWN_STATUS, O_RDONLY | O_CLOEXEC);
+	CLOSED const int fd = open(OWN_STATUS, O_RDONLY | O_CLOEXEC);
 	const ssize_t size = fd < 0 ? -1 : read(fd, text, sizeof(text) - 1);
 	const char *line;
 
-	if (fd >= 0)
-		close(fd);
 	text[size < 0 ? 0 : size] = 0;
 	line = strstr(text, "\nSigIgn:");
 	return line ? strtoull(line + strlen("\nSigIgn:"), NULL, 16) : 0;

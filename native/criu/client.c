@@ -6,7 +6,8 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/un.h>
-#include <unistd.h>
+
+#include "../lib/closed.h"
 
 static bool receive_answer(int daemon, struct answer *answer)
 {
@@ -41,17 +42,14 @@ bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *
 {
 	struct sockaddr_un address = { .sun_family = AF_UNIX, .sun_path = MOVE_SOCKET };
 	struct move_request request = { .question = question, .number = number };
-	const int daemon = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
-	bool answered;
+	CLOSED const int daemon = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
 
 	if (daemon < 0)
 		return false;
 	if (id)
 		memcpy(request.id, id, strnlen(id, sizeof(request.id)));
-	answered = !connect(daemon, (struct sockaddr *)&address, sizeof(address)) &&
-		   send(daemon, &request, sizeof(request), MSG_NOSIGNAL) > 0 && receive_answer(daemon, answer);
-	close(daemon);
-	return answered;
+	return !connect(daemon, (struct sockaddr *)&address, sizeof(address)) &&
+	       send(daemon, &request, sizeof(request), MSG_NOSIGNAL) > 0 && receive_answer(daemon, answer);
 }
 
 char **unpack_argv(struct answer *answer, char **words, size_t room)

@@ -223,11 +223,11 @@ static void hear(size_t place)
 
 static bool is_mapped(uint64_t at)
 {
-	FILE *maps = read_proc(process, "maps");
+	FCLOSED FILE *maps = read_proc(process, "maps");
 	struct mapping one;
 	bool found = false;
 
-	while (next_mapping(maps, &one, found))
+	while (!found && next_mapping(maps, &one))
 		found = one.start <= at && at < one.end;
 	return found;
 }

@@ -13,6 +13,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "../lib/closed.h"
 #include "pages.h"
 
 /* Beside the images: which pages follow later (src/ssi/node/migration/memory/pagers.py). */
@@ -24,19 +25,17 @@ static size_t missing_count;
 
 bool find_missing(void)
 {
-	const int list = open(MISSING, O_RDONLY | O_CLOEXEC);
+	CLOSED const int list = open(MISSING, O_RDONLY | O_CLOEXEC);
 	struct stat status;
-	bool is_read;
 
 	/* The list exists only if a pager fetches pages. */
 	if (list < 0)
 		return errno == ENOENT;
-	is_read = !fstat(list, &status) && (missing = malloc((size_t)status.st_size + 1)) &&
-		  read(list, missing, (size_t)status.st_size) == status.st_size;
-	if (is_read)
-		missing_count = (size_t)status.st_size / sizeof(*missing);
-	(void)close(list);
-	return is_read;
+	if (fstat(list, &status) || !(missing = malloc((size_t)status.st_size + 1)) ||
+	    read(list, missing, (size_t)status.st_size) != status.st_size)
+		return false;
+	missing_count = (size_t)status.st_size / sizeof(*missing);
+	return true;
 }
 
 static bool misses_pages(const void *start, size_t size)

@@ -132,7 +132,7 @@ static const char *choose_path(const char *path, char *room)
 static int hide_devices(int list)
 {
 	const int copy = memfd_create(MOUNTS, MFD_CLOEXEC);
-	FILE *file = fdopen(list, "r");
+	FCLOSED FILE *file = fdopen(list, "r");
 	char *line = NULL;
 	size_t size = 0;
 
@@ -140,8 +140,6 @@ static int hide_devices(int list)
 		if (!strstr(line, " /dev ") || !strstr(line, " - fuse devfs "))
 			(void)dprintf(copy, "%s", line);
 	free(line);
-	if (file)
-		(void)fclose(file);
 	(void)lseek(copy, 0, SEEK_SET);
 	return copy;
 }
@@ -307,13 +305,11 @@ static void __attribute__((noreturn)) be_placeholder(pid_t group, pid_t session,
 /* Forks the placeholders as children of the task, which is going to wait for them. */
 static bool make_placeholders(void)
 {
-	FILE *list = fopen(RELATIVES, "re");
+	FCLOSED FILE *list = fopen(RELATIVES, "re");
 	int pid, group, session, node;
 	unsigned int user, users;
-	bool made = true;
 
-	while (list && made && fscanf(list, "%d %d %d %u %u %d", &pid, &group, &session, &user, &users,
-				      &node) == 6) {
+	while (list && fscanf(list, "%d %d %d %u %u %d", &pid, &group, &session, &user, &users, &node) == 6) {
 		struct clone_args args = {
 			.exit_signal = SIGCHLD, .set_tid = (uint64_t)(uintptr_t)&pid, .set_tid_size = 1,
 		};
@@ -321,11 +317,10 @@ static bool make_placeholders(void)
 
 		if (child == 0)
 			be_placeholder(group, session, user, users, node);
-		made = child > 0;
+		if (child < 0)
+			return false;
 	}
-	if (list)
-		(void)fclose(list);
-	return made;
+	return true;
 }
 
 /* Drops pending SIGCHLDs, which CRIU's restorer takes for a failure. The process gets a new signal
@@ -370,12 +365,10 @@ static int64_t clocks_set;
 
 static void find_clocks(void)
 {
-	FILE *file = fopen(CLOCKS, "re");
+	FCLOSED FILE *file = fopen(CLOCKS, "re");
 
 	if (file && fscanf(file, "%" SCNd64, &clocks_set) != 1)
 		clocks_set = 0;
-	if (file)
-		(void)fclose(file);
 }
 
 /* -- memory ------------------------------------------------------------------------------------ */
@@ -814,25 +807,23 @@ static size_t mapping_count;
 
 static bool is_locked(void)
 {
-	FILE *status = read_proc(apart.pid, "status");
+	FCLOSED FILE *status = read_proc(apart.pid, "status");
 	char line[LONGEST];
 	unsigned long size = 0;
 
 	while (status && fgets(line, sizeof(line), status))
 		if (sscanf(line, "VmLck: %lu", &size) == 1)
 			break;
-	if (status)
-		(void)fclose(status);
 	return size > 0;
 }
 
 static void find_mappings(void)
 {
 	/* CRIU puts locked memory in place by itself. */
-	FILE *maps = is_locked() ? NULL : read_proc(apart.pid, "maps");
+	FCLOSED FILE *maps = is_locked() ? NULL : read_proc(apart.pid, "maps");
 	struct mapping one;
 
-	while (next_mapping(maps, &one, mapping_count == MAPPINGS))
+	while (mapping_count < MAPPINGS && next_mapping(maps, &one))
 		if (one.end - one.start >= LARGE && one.access[3] == 'p' && !one.inode &&
 		    (!one.name[0] || !strcmp(one.name, "[heap]") || !strncmp(one.name, "[anon:", 6)))
 			mappings[mapping_count++] = one;

@@ -24,27 +24,23 @@ FILE *read_proc(pid_t pid, const char *name)
 	return file < 0 ? NULL : fdopen(file, "r");
 }
 
-bool next_mapping(FILE *maps, struct mapping *one, bool is_found)
+bool next_mapping(FILE *maps, struct mapping *one)
 {
 	char line[PROC_LINE];
 
-	while (maps && !is_found && fgets(line, sizeof(line), maps)) {
+	while (maps && fgets(line, sizeof(line), maps)) {
 		one->name[0] = 0;
 		if (sscanf(line, "%" SCNx64 "-%" SCNx64 " %4s %*x %*x:%*x %" SCNu64 " %15s", &one->start, &one->end,
 			   one->access, &one->inode, one->name) >= 4)
 			return true;
 	}
-	if (maps)
-		(void)fclose(maps);
 	return false;
 }
 
 void spare(pid_t pid)
 {
-	const int file = open_proc(pid, "oom_score_adj", O_WRONLY);
+	CLOSED const int file = open_proc(pid, "oom_score_adj", O_WRONLY);
 
-	if (file >= 0) {
+	if (file >= 0)
 		(void)!write(file, "-1000", 5);
-		(void)close(file);
-	}
 }

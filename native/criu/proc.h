@@ -10,6 +10,8 @@
 #include <stdio.h>
 #include <sys/types.h>
 
+#include "../lib/closed.h"
+
 #define REAL_PROC "/run/ssi/proc"
 
 /* A mapping of a process: addresses, permissions, the inode and the beginning of the name. */
@@ -22,8 +24,8 @@ struct mapping {
 int open_proc(pid_t pid, const char *name, int flags);
 /* NULL for a process that is gone. */
 FILE *read_proc(pid_t pid, const char *name);
-/* Reads the next line of a process's "maps"; closes them, and returns false, behind the last or if `is_found`. */
-bool next_mapping(FILE *maps, struct mapping *one, bool is_found);
+/* Reads the next line of a process's "maps"; false behind the last, or for NULL. */
+bool next_mapping(FILE *maps, struct mapping *one);
 /* Makes a process the last to be killed if memory is short, because a moved process depends on this
  * process. Each process with the same memory is spared as well. */
 void spare(pid_t pid);

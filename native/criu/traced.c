@@ -35,19 +35,17 @@ static uint64_t search_code(int memory, uint64_t start, uint64_t end)
 
 uint64_t find_instruction(pid_t pid)
 {
-	const int memory = open_proc(pid, "mem", O_RDONLY);
+	CLOSED const int memory = open_proc(pid, "mem", O_RDONLY);
 	uint64_t found = 0;
 
 	for (int any = 0; any <= 1 && !found; any++) {
-		FILE *maps = read_proc(pid, "maps");
+		FCLOSED FILE *maps = read_proc(pid, "maps");
 		struct mapping one;
 
-		while (next_mapping(maps, &one, found))
+		while (!found && next_mapping(maps, &one))
 			if (!strcmp(one.name, "[vdso]") || (any && !strcmp(one.access, "r-xp")))
 				found = search_code(memory, one.start, one.end);
 	}
-	if (memory >= 0)
-		(void)close(memory);
 	return found;
 }
 
@@ -85,13 +83,9 @@ void end_calls(const struct traced *traced)
 
 bool read_text(pid_t pid, const char *name, char *word, size_t size)
 {
-	const int file = open_proc(pid, name, O_RDONLY);
-	ssize_t length;
+	CLOSED const int file = open_proc(pid, name, O_RDONLY);
+	const ssize_t length = file < 0 ? -1 : read(file, word, size - 1);
 
-	if (file < 0)
-		return false;
-	length = read(file, word, size - 1);
-	(void)close(file);
 	word[length > 0 ? length : 0] = 0;
 	return length > 0;
 }

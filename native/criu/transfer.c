@@ -27,14 +27,11 @@ enum { MOST = 64 << 20 };
 /* Returns a socket whose other end is the first descriptor of the keeper, which has no others. */
 static int connect_keeper(const struct traced *keeper, uint64_t place)
 {
-	const int process = (int)syscall(SYS_pidfd_open, keeper->pid, 0);
-	int own = -1;
+	CLOSED const int process = (int)syscall(SYS_pidfd_open, keeper->pid, 0);
 
-	if (process >= 0 && !call(keeper, SYS_socketpair, AF_UNIX, SOCK_DGRAM, 0, place, 0))
-		own = (int)syscall(SYS_pidfd_getfd, process, 1, 0);
-	if (process >= 0)
-		(void)close(process);
-	return own;
+	if (process < 0 || call(keeper, SYS_socketpair, AF_UNIX, SOCK_DGRAM, 0, place, 0))
+		return -1;
+	return (int)syscall(SYS_pidfd_getfd, process, 1, 0);
 }
 
 static bool send_descriptor(int to, int fd)
@@ -85,7 +82,8 @@ static int give(const struct traced *keeper, int fd)
 	struct iovec there = { .iov_base = (void *)(uintptr_t)place, .iov_len = sizeof(taking) }; // NOLINT
 	struct iovec before = { .iov_base = &was, .iov_len = sizeof(was) };
 	struct iovec here = { .iov_base = &taking, .iov_len = sizeof(taking) };
-	int own, result = -EIO;
+	CLOSED int own = -1;
+	int result = -EIO;
 
 	if (process_vm_readv(keeper->pid, &before, 1, &there, 1, 0) != sizeof(was))
 		return -errno;
@@ -95,8 +93,6 @@ static int give(const struct traced *keeper, int fd)
 	    call(keeper, SYS_recvmsg, 0, place, 0, 0, 0) == 1)
 		result = 2;
 	(void)process_vm_writev(keeper->pid, &before, 1, &there, 1, 0);
-	if (own >= 0)
-		(void)close(own);
 	return result;
 }
 

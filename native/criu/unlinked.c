@@ -14,6 +14,8 @@
 #include <sys/vfs.h>
 #include <unistd.h>
 
+#include "../lib/closed.h"
+
 /* A path that stands for such a file, with its handle in hexadecimal digits (src/ssi/node/migration/files/unlinked.py).
  */
 #define BY_HANDLE ".ssi-handle:"
@@ -41,7 +43,8 @@ int open_by_handle(const char *path, int flags)
 	} handle = { .head.handle_type = UNLINKED };
 	const char *digits = path + sizeof(BY_HANDLE) - 1;
 	const size_t length = strspn(digits, "0123456789abcdef");
-	int mount, opened, failure;
+	const int creating = O_TMPFILE | O_CREAT | O_EXCL | O_TRUNC;
+	CLOSED int mount = -1;
 
 	errno = EINVAL;
 	if (digits[length] || length % 2 || length / 2 > MOST_HANDLE)
@@ -53,15 +56,12 @@ int open_by_handle(const char *path, int flags)
 		return -1;
 	/* GFS2 says ESTALE also while a node that has closed the file tries to free it, for 5 s at most. */
 	for (int tries = 1;; tries++) {
-		opened = open_by_handle_at(mount, &handle.head, flags & ~(O_TMPFILE | O_CREAT | O_EXCL | O_TRUNC));
-		if (opened >= 0 || errno != ESTALE || tries == TRIES)
-			break;
+		const int fd = open_by_handle_at(mount, &handle.head, flags & ~creating);
+
+		if (fd >= 0 || errno != ESTALE || tries == TRIES)
+			return fd;
 		(void)usleep(AGAIN_US);
 	}
-	failure = errno;
-	(void)close(mount);
-	errno = failure;
-	return opened;
 }
 
 bool is_by_inode(const char *path)

@@ -37,17 +37,15 @@ void note_wait(pid_t pid)
 {
 	char left[WAIT_LINE], function[WAIT_LINE];
 	int64_t end = -1;
-	int list;
+	CLOSED int list = -1;
 
 	if (!read_text(pid, WAIT_LEFT, left, sizeof(left)) || !read_text(pid, "wchan", function, sizeof(function)))
 		return;
 	if (left[0] != '-')
 		end = read_real() + strtoll(left, NULL, 10);
 	list = open(WAITS, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-	if (list >= 0) {
+	if (list >= 0)
 		(void)dprintf(list, "%d %" PRId64 " %s\n", pid, end, function);
-		(void)close(list);
-	}
 }
 
 struct deadline {
@@ -67,7 +65,7 @@ static const struct deadline *find_deadline(pid_t pid)
 {
 	static void *tree;
 	static bool is_read;
-	FILE *list = is_read ? NULL : fopen(WAITS, "re");
+	FCLOSED FILE *list = is_read ? NULL : fopen(WAITS, "re");
 	const struct deadline wanted = { .thread = pid };
 	struct deadline *one, **found;
 	char line[WAIT_LINE], *end;
@@ -81,8 +79,6 @@ static const struct deadline *find_deadline(pid_t pid)
 		else
 			free(one);
 	}
-	if (list)
-		(void)fclose(list);
 	found = tfind(&wanted, &tree, compare_threads);
 	return found ? *found : NULL;
 }
@@ -91,14 +87,13 @@ static const struct deadline *find_deadline(pid_t pid)
 static void limit_wait(pid_t pid)
 {
 	const struct deadline *deadline = find_deadline(pid);
-	const int limit = deadline ? open_proc(pid, WAIT_LEFT, O_WRONLY) : -1;
+	CLOSED const int limit = deadline ? open_proc(pid, WAIT_LEFT, O_WRONLY) : -1;
 	int64_t left;
 
 	if (limit < 0)
 		return;
 	left = deadline->until - read_real();
 	(void)dprintf(limit, "%" PRId64, left > 0 ? left : 0);
-	(void)close(limit);
 }
 
 static bool is_before_call(pid_t pid)

@@ -26,6 +26,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "closed.h"
+
 #ifndef STAYING
 #define STAYING "/run/ssi/staying"
 #endif
@@ -56,12 +58,16 @@ static void __attribute__((constructor)) find_functions(void)
 	spawn_by_path = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawnp");
 }
 
-/* Whether the daemon is to be asked about the program with this inode. */
-static bool is_asked_about(int staying, uint64_t inode)
+/* Whether the daemon is to be asked about a program; if so, `file` has the program's status. */
+static bool is_asked_about(const char *path, struct stat *file)
 {
-	const uint64_t bit = inode % BITS;
+	CLOSED const int staying = open(STAYING, O_RDONLY | O_CLOEXEC);
 	unsigned char byte;
+	uint64_t bit;
 
+	if (staying < 0 || stat(path, file))
+		return false;
+	bit = file->st_ino % BITS;
 	return pread(staying, &byte, 1, (off_t)(bit / 8)) == 1 && !(byte >> (bit % 8) & 1);
 }
 
@@ -69,7 +75,7 @@ static bool is_asked_about(int staying, uint64_t inode)
 static bool is_plain(const char *path, const struct stat *file)
 {
 	char begin[4] = { 0 };
-	int fd;
+	CLOSED int fd = -1;
 
 	if (!S_ISREG(file->st_mode) || file->st_mode & (S_ISUID | S_ISGID) || access(path, X_OK))
 		return false;
@@ -77,22 +83,15 @@ static bool is_plain(const char *path, const struct stat *file)
 	if (fd < 0)
 		return false;
 	(void)!read(fd, begin, sizeof(begin));
-	close(fd);
 	return !memcmp(begin, "\177ELF", 4) || !memcmp(begin, "#!", 2);
 }
 
 /* Returns the inode of a program that may begin elsewhere, or 0. */
 static uint64_t find_inode(const char *path)
 {
-	const int staying = open(STAYING, O_RDONLY | O_CLOEXEC);
 	struct stat file;
-	bool asked;
 
-	if (staying < 0)
-		return 0;
-	asked = !stat(path, &file) && is_asked_about(staying, file.st_ino);
-	close(staying);
-	return asked && is_plain(path, &file) ? file.st_ino : 0;
+	return is_asked_about(path, &file) && is_plain(path, &file) ? file.st_ino : 0;
 }
 
 static size_t count_words(char *const *argv)
@@ -156,7 +155,7 @@ int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *mask)
 {
 	const long written = syscall(__NR_sched_getaffinity, pid, size, mask);
 	char line[LINE];
-	FILE *cpus;
+	FCLOSED FILE *cpus = NULL;
 
 	if (written < 0)
 		return -1;
@@ -167,8 +166,6 @@ int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *mask)
 	for (size_t cpu = 0; cpus && fgets(line, sizeof(line), cpus);)
 		if (!strncmp(line, "cpu", 3) && line[3] != ' ')
 			CPU_SET_S(cpu++, size, mask);
-	if (cpus)
-		(void)fclose(cpus);
 	return 0;
 }
 
