@@ -47,6 +47,13 @@ typedef int execute_function(const char *, char *const *, char *const *);
 typedef int spawn_function(pid_t *, const char *, const posix_spawn_file_actions_t *,
 			   const posix_spawnattr_t *, char *const *, char *const *);
 
+/* What posix_spawn() takes besides the arguments of execve(). */
+struct child {
+	pid_t *pid;
+	const posix_spawn_file_actions_t *actions;
+	const posix_spawnattr_t *attributes;
+};
+
 static execute_function *execute_by_path;
 static spawn_function *spawn, *spawn_by_path;
 
@@ -86,14 +93,6 @@ static bool is_plain(const char *path, const struct stat *file)
 	return !memcmp(begin, "\177ELF", 4) || !memcmp(begin, "#!", 2);
 }
 
-/* Returns the inode of a program that may begin elsewhere, or 0. */
-static uint64_t find_inode(const char *path)
-{
-	struct stat file;
-
-	return is_asked_about(path, &file) && is_plain(path, &file) ? file.st_ino : 0;
-}
-
 static size_t count_words(char *const *argv)
 {
 	size_t count = 0;
@@ -103,32 +102,29 @@ static size_t count_words(char *const *argv)
 	return count;
 }
 
-/* Writes the words of PLACE, which has room for OURS more than there are in `argv`. */
-static void write_words(char **words, char *inode, const char *path, char *const *argv, size_t count)
-{
-	static char name[] = "place";
-
-	words[0] = name;
-	words[1] = inode;
-	words[2] = (char *)(uintptr_t)path;
-	memcpy(words + OURS, argv, (count + 1) * sizeof(*argv));
-}
-
-/* Returns only if the program is to start here. */
-static void try_elsewhere(const char *path, char *const *argv, char *const *environment)
+/* Starts a program through PLACE if it may begin elsewhere: in a child if `child` is given, else by
+ * an exec. Returns false if the program is to start here. */
+static bool try_elsewhere(const char *path, char *const *argv, char *const *environment, const struct child *child)
 {
 	const int before = errno;
-	const uint64_t inode = find_inode(path);
-	const size_t count = inode && argv ? count_words(argv) : 0;
+	struct stat file;
+	const size_t count = argv && is_asked_about(path, &file) && is_plain(path, &file) ? count_words(argv) : 0;
 
 	if (count && count < MOST_WORDS) {
-		char **words = alloca((count + OURS + 1) * sizeof(*words)), number[NUMBER];
+		char **words = alloca((count + OURS + 1) * sizeof(*words)), name[] = "place", inode[NUMBER];
 
-		(void)snprintf(number, sizeof(number), "%llu", (unsigned long long)inode);
-		write_words(words, number, path, argv, count);
-		(void)syscall(__NR_execve, PLACE, words, environment);
+		(void)snprintf(inode, sizeof(inode), "%llu", (unsigned long long)file.st_ino);
+		words[0] = name;
+		words[1] = inode;
+		words[2] = (char *)(uintptr_t)path;
+		memcpy(words + OURS, argv, (count + 1) * sizeof(*argv));
+		if (!child)
+			(void)syscall(__NR_execve, PLACE, words, environment);
+		else if (!spawn(child->pid, PLACE, child->actions, child->attributes, words, environment))
+			return true;
 	}
 	errno = before;
+	return false;
 }
 
 /* Writes where the program `name` is found by PATH; false if it is not. */
@@ -171,7 +167,7 @@ int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *mask)
 
 int execve(const char *path, char *const argv[], char *const envp[])
 {
-	try_elsewhere(path, argv, envp);
+	(void)try_elsewhere(path, argv, envp, NULL);
 	return (int)syscall(__NR_execve, path, argv, envp);
 }
 
@@ -185,7 +181,7 @@ int execvpe(const char *file, char *const argv[], char *const envp[])
 	char path[PATH_MAX];
 
 	if (find_program(file, path))
-		try_elsewhere(path, argv, envp);
+		(void)try_elsewhere(path, argv, envp, NULL);
 	return execute_by_path(file, argv, envp);
 }
 
@@ -194,29 +190,12 @@ int execvp(const char *file, char *const argv[])
 	return execvpe(file, argv, environ);
 }
 
-/* Has `how` begin a program that is at `path`, here or elsewhere. */
-static int spawn_somewhere(spawn_function *how, pid_t *pid, const char *file, const char *path,
-			   const posix_spawn_file_actions_t *actions, const posix_spawnattr_t *attributes,
-			   char *const *argv, char *const *environment)
-{
-	const uint64_t inode = *path ? find_inode(path) : 0;
-	const size_t count = inode ? count_words(argv) : 0;
-
-	if (count && count < MOST_WORDS) {
-		char **words = alloca((count + OURS + 1) * sizeof(*words)), number[NUMBER];
-
-		(void)snprintf(number, sizeof(number), "%llu", (unsigned long long)inode);
-		write_words(words, number, path, argv, count);
-		if (!spawn(pid, PLACE, actions, attributes, words, environment))
-			return 0;
-	}
-	return how(pid, file, actions, attributes, argv, environment);
-}
-
 int posix_spawn(pid_t *pid, const char *path, const posix_spawn_file_actions_t *actions,
 		const posix_spawnattr_t *attributes, char *const argv[], char *const envp[])
 {
-	return spawn_somewhere(spawn, pid, path, path, actions, attributes, argv, envp);
+	if (try_elsewhere(path, argv, envp, &(struct child){ pid, actions, attributes }))
+		return 0;
+	return spawn(pid, path, actions, attributes, argv, envp);
 }
 
 int posix_spawnp(pid_t *pid, const char *file, const posix_spawn_file_actions_t *actions,
@@ -224,7 +203,7 @@ int posix_spawnp(pid_t *pid, const char *file, const posix_spawn_file_actions_t 
 {
 	char path[PATH_MAX];
 
-	if (!find_program(file, path))
-		*path = 0;
-	return spawn_somewhere(spawn_by_path, pid, file, path, actions, attributes, argv, envp);
+	if (find_program(file, path) && try_elsewhere(path, argv, envp, &(struct child){ pid, actions, attributes }))
+		return 0;
+	return spawn_by_path(pid, file, actions, attributes, argv, envp);
 }
