@@ -9,13 +9,13 @@
 
 #include "../lib/closed.h"
 
-static bool receive_answer(int daemon, struct answer *answer)
+ssize_t receive_packet(int from, void *data, size_t room, int *fd)
 {
 	union {
 		struct cmsghdr align;
 		char bytes[CMSG_SPACE(sizeof(int))];
 	} control;
-	struct iovec part = { .iov_base = &answer->packet, .iov_len = sizeof(answer->packet) };
+	struct iovec part = { .iov_base = data, .iov_len = room };
 	struct msghdr message = {
 		.msg_iov = &part,
 		.msg_iovlen = 1,
@@ -26,16 +26,13 @@ static bool receive_answer(int daemon, struct answer *answer)
 	struct cmsghdr *head;
 
 	do
-		size = recvmsg(daemon, &message, MSG_CMSG_CLOEXEC);
+		size = recvmsg(from, &message, MSG_CMSG_CLOEXEC);
 	while (size < 0 && errno == EINTR);
-	if (size < (ssize_t)sizeof(answer->packet.head))
-		return false;
-	answer->size = (size_t)size;
-	answer->fd = -1;
-	head = CMSG_FIRSTHDR(&message);
+	*fd = -1;
+	head = size > 0 ? CMSG_FIRSTHDR(&message) : NULL;
 	if (head && head->cmsg_level == SOL_SOCKET && head->cmsg_type == SCM_RIGHTS)
-		memcpy(&answer->fd, CMSG_DATA(head), sizeof(answer->fd));
-	return true;
+		memcpy(fd, CMSG_DATA(head), sizeof(*fd));
+	return size;
 }
 
 bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *answer)
@@ -48,8 +45,11 @@ bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *
 		return false;
 	if (id)
 		memcpy(request.id, id, strnlen(id, sizeof(request.id)));
-	return !connect(daemon, (struct sockaddr *)&address, sizeof(address)) &&
-	       send(daemon, &request, sizeof(request), MSG_NOSIGNAL) > 0 && receive_answer(daemon, answer);
+	if (connect(daemon, (struct sockaddr *)&address, sizeof(address)) ||
+	    send(daemon, &request, sizeof(request), MSG_NOSIGNAL) <= 0)
+		return false;
+	answer->size = receive_packet(daemon, &answer->packet, sizeof(answer->packet), &answer->fd);
+	return answer->size >= (ssize_t)sizeof(answer->packet.head);
 }
 
 char **unpack_argv(struct answer *answer, char **words, size_t room)

@@ -17,7 +17,7 @@ struct answer {
 		struct move_answer head;
 		char bytes[MOVE_MAX];
 	} packet;
-	size_t size;
+	ssize_t size;
 	int fd; /* the answer's descriptor, closed by an exec; -1 for none */
 };
 
@@ -25,6 +25,8 @@ struct answer {
 enum { GHOST_ARGS = 12 };
 
 #pragma GCC visibility push(hidden)
+/* As recv(2); `fd` receives the descriptor that comes with the data, or -1. */
+ssize_t receive_packet(int from, void *data, size_t room, int *fd);
 /* Returns whether a daemon has answered; `id` may be NULL. */
 bool ask_once(const char *id, uint32_t question, int32_t number, struct answer *answer);
 /*

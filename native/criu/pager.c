@@ -32,6 +32,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "client.h"
 #include "pages.h"
 #include "proc.h"
 
@@ -401,34 +402,11 @@ static void take(void)
 
 /* -- CRIU's side ------------------------------------------------------------------------------ */
 
-static int receive_descriptor(int from)
-{
-	union {
-		struct cmsghdr align;
-		char bytes[CMSG_SPACE(sizeof(int))];
-	} control;
-	char byte;
-	struct iovec part = { .iov_base = &byte, .iov_len = sizeof(byte) };
-	struct msghdr message = {
-		.msg_iov = &part, .msg_iovlen = 1,
-		.msg_control = control.bytes, .msg_controllen = sizeof(control.bytes),
-	};
-	struct cmsghdr *head;
-	int fd;
-
-	if (recvmsg(from, &message, MSG_CMSG_CLOEXEC) <= 0)
-		fail("the process is not restored");
-	head = CMSG_FIRSTHDR(&message);
-	if (!head || head->cmsg_level != SOL_SOCKET || head->cmsg_type != SCM_RIGHTS)
-		fail("CRIU gives no descriptor");
-	memcpy(&fd, CMSG_DATA(head), sizeof(fd));
-	return fd;
-}
-
 static int meet_restorer(int listener)
 {
 	struct pollfd both[2] = { { .fd = listener, .events = POLLIN }, { .fd = connection, .events = POLLIN } };
 	int criu;
+	char byte;
 
 	while (poll(both, 2, -1) < 0 && errno == EINTR)
 		continue;
@@ -439,7 +417,10 @@ static int meet_restorer(int listener)
 	if (criu < 0 || recv(criu, &process, sizeof(process), MSG_WAITALL) != sizeof(process))
 		fail("the process is not restored");
 	(void)close(listener);
-	descriptors[0] = receive_descriptor(criu);
+	if (receive_packet(criu, &byte, sizeof(byte), &descriptors[0]) <= 0)
+		fail("the process is not restored");
+	if (descriptors[0] < 0)
+		fail("CRIU gives no descriptor");
 	return criu;
 }
 

@@ -6,7 +6,6 @@
 #include <fcntl.h>
 #include <signal.h>
 #include <stdbool.h>
-#include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -34,52 +33,45 @@ static int connect_keeper(const struct traced *keeper, uint64_t place)
 	return (int)syscall(SYS_pidfd_getfd, process, 1, 0);
 }
 
+/* A message of one byte and one descriptor, as one block that can be copied to the keeper. */
+struct parcel {
+	struct msghdr message;
+	struct iovec part;
+	_Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int))];
+	char byte;
+};
+
+/* Returns an empty parcel whose pointers are right once it is at `place`. */
+static struct parcel make_parcel(struct parcel *place)
+{
+	return (struct parcel){
+		.message = { .msg_iov = &place->part,
+			     .msg_iovlen = 1,
+			     .msg_control = place->control,
+			     .msg_controllen = sizeof(place->control) },
+		.part = { .iov_base = &place->byte, .iov_len = sizeof(place->byte) },
+	};
+}
+
 static bool send_descriptor(int to, int fd)
 {
-	union {
-		struct cmsghdr align;
-		char bytes[CMSG_SPACE(sizeof(fd))];
-	} control = { .bytes = { 0 } };
-	char byte = 0;
-	struct iovec part = { .iov_base = &byte, .iov_len = sizeof(byte) };
-	struct msghdr message = {
-		.msg_iov = &part,
-		.msg_iovlen = 1,
-		.msg_control = control.bytes,
-		.msg_controllen = sizeof(control.bytes),
-	};
-	struct cmsghdr *head = CMSG_FIRSTHDR(&message);
+	struct parcel parcel = make_parcel(&parcel);
+	struct cmsghdr *head = CMSG_FIRSTHDR(&parcel.message);
 
 	head->cmsg_level = SOL_SOCKET;
 	head->cmsg_type = SCM_RIGHTS;
 	head->cmsg_len = CMSG_LEN(sizeof(fd));
 	memcpy(CMSG_DATA(head), &fd, sizeof(fd));
-	return sendmsg(to, &message, MSG_NOSIGNAL) == sizeof(byte);
+	return sendmsg(to, &parcel.message, MSG_NOSIGNAL) == sizeof(parcel.byte);
 }
-
-/* The data that the keeper needs to receive a descriptor, as one block for the keeper's memory. */
-struct taking {
-	struct msghdr message;
-	struct iovec part;
-	char control[CMSG_SPACE(sizeof(int))], byte;
-};
 
 /* Passes a descriptor to the keeper; returns its number there, or a negative errno. The keeper's
  * stack is restored afterwards, because the stack belongs to the process. */
 static int give(const struct traced *keeper, int fd)
 {
 	const uint64_t place = find_scratch(keeper);
-	struct taking was, taking = {
-		.message = {
-			.msg_iov = (struct iovec *)(uintptr_t)(place + offsetof(struct taking, part)), .msg_iovlen = 1, // NOLINT
-			.msg_control = (void *)(uintptr_t)(place + offsetof(struct taking, control)), // NOLINT
-			.msg_controllen = sizeof(taking.control),
-		},
-		.part = {
-			.iov_base = (void *)(uintptr_t)(place + offsetof(struct taking, byte)), .iov_len = 1, // NOLINT
-		},
-	};
-	struct iovec there = { .iov_base = (void *)(uintptr_t)place, .iov_len = sizeof(taking) }; // NOLINT
+	struct iovec there = { .iov_base = (void *)(uintptr_t)place, .iov_len = sizeof(struct parcel) }; // NOLINT
+	struct parcel was, taking = make_parcel(there.iov_base);
 	struct iovec before = { .iov_base = &was, .iov_len = sizeof(was) };
 	struct iovec here = { .iov_base = &taking, .iov_len = sizeof(taking) };
 	CLOSED int own = -1;

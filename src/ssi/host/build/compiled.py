@@ -87,7 +87,7 @@ PRODUCTS = (
     PORTER,
     Product(HOMECOMING, _list_c("criu/homecoming criu/client"), STATIC),
     Product("usr/lib/ssi/enter", _list_c("criu/enter"), STATIC),
-    Product("usr/lib/ssi/pager", _list_c("criu/pager criu/proc"), STATIC),
+    Product("usr/lib/ssi/pager", _list_c("criu/pager criu/client criu/proc"), STATIC),
     Product("usr/bin/checkpoint", _list_c("bin/checkpoint bin/saved lib/local"), STATIC),
     Product(RESTART, _list_c("bin/restart bin/saved lib/local"), STATIC),
     Product("usr/bin/bash-ll", _list_c("bin/bash-ll"), STATIC),
