@@ -20,7 +20,7 @@
 #include "../lib/closed.h"
 #include "saved.h"
 
-static const char NAME[] = "checkpoint";
+const char SAVED_NAME[] = "checkpoint";
 
 static struct local_frame frame;
 static int target = -1;
@@ -133,25 +133,16 @@ static int take_frame(int connection)
 		failure = obey(connection);
 	else
 		return saved_take(&frame);
-	if (!failure)
-		return SAVED_CONTINUES;
-	(void)dprintf(STDERR_FILENO, "%s: %s: %s\n", NAME, path, strerror(failure));
-	return SAVED_FAILED;
+	return failure ? saved_complain(SAVED_FAILED, path, strerror(failure)) : SAVED_CONTINUES;
 }
 
 int main(int argc, char **argv)
 {
-	int status = SAVED_CONTINUES;
-	const int connection = saved_open(NAME, argv, &frame, &status);
+	const int status = saved_follow(argv, &frame, take_frame);
 
 	(void)argc;
-	while (status == SAVED_CONTINUES) {
-		status = take_frame(connection);
-		if (status == SAVED_CONTINUES && local_receive(connection, &frame)) {
-			(void)dprintf(STDERR_FILENO, "%s: the node daemon has ended\n", NAME);
-			status = SAVED_UNAVAILABLE;
-		}
-	}
 	remove_partial();
+	if (status == SAVED_CONTINUES)
+		return saved_complain(SAVED_UNAVAILABLE, "the node daemon has ended", NULL);
 	return status;
 }

@@ -11,7 +11,6 @@
 #include <fcntl.h>
 #include <linux/sched.h>
 #include <signal.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
@@ -20,30 +19,23 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "../lib/local.h"
 #include "saved.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
 
 enum { NOT_EXECUTABLE = 126, CHUNK = 32 * 1024 };
 
-static const char NAME[] = "restart";
+const char SAVED_NAME[] = "restart";
 
 static struct local_frame frame;
-static int source = -1, connection = -1;
+static int source = -1;
 static size_t credit = LOCAL_WINDOW;
 static pid_t child;
-
-static int complain(const char *what, const char *why)
-{
-	(void)dprintf(STDERR_FILENO, "%s: %s%s%s\n", NAME, what, why ? ": " : "", why ? why : "");
-	return SAVED_FAILED;
-}
 
 /* -- before the process runs ------------------------------------------------------------------ */
 
 /* Sends as many bytes as the credit allows; if ssid stops reading, ssid reports the reason. */
-static void send_file(void)
+static void send_file(int connection)
 {
 	static char data[CHUNK];
 
@@ -71,9 +63,9 @@ static int open_file(const char *path)
 
 	source = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
 	if (source < 0 || fstat(source, &file))
-		return complain(path, strerror(errno));
+		return saved_complain(SAVED_FAILED, path, strerror(errno));
 	if (!S_ISREG(file.st_mode))
-		return complain(path, "is no file");
+		return saved_complain(SAVED_FAILED, path, "is no file");
 	return SAVED_CONTINUES;
 }
 
@@ -111,7 +103,7 @@ static int make_child(pid_t pid, const char *move)
 }
 
 /* Returns the exit status, or SAVED_CONTINUES to continue. */
-static int obey(void)
+static int obey(int connection)
 {
 	char *words = (char *)frame.data, *end;
 
@@ -127,30 +119,15 @@ static int obey(void)
 }
 
 /* Takes one frame; returns the exit status, or SAVED_CONTINUES to continue. */
-static int take_frame(void)
+static int take_frame(int connection)
 {
+	const int status = frame.kind == LOCAL_ORDER ? obey(connection) : saved_take(&frame);
+
 	if (frame.kind == LOCAL_CREDIT)
 		credit += local_number(&frame);
-	return frame.kind == LOCAL_ORDER ? obey() : saved_take(&frame);
-}
-
-/* Returns 0 once the process runs, else the exit status. */
-static int follow(void)
-{
-	for (;;) {
-		const int status = take_frame();
-
-		if (status != SAVED_CONTINUES)
-			return status;
-		send_file();
-		if (local_receive(connection, &frame)) {
-			/* The child may run or be killed: its wait status will show which. */
-			if (child)
-				return 0;
-			(void)complain("the node daemon has ended", NULL);
-			return SAVED_UNAVAILABLE;
-		}
-	}
+	if (status == SAVED_CONTINUES)
+		send_file(connection);
+	return status;
 }
 
 /* -- while the process runs ------------------------------------------------------------------- */
@@ -237,7 +214,7 @@ static _Noreturn void accompany(void)
 
 int main(int argc, char **argv)
 {
-	int status = SAVED_FAILED;
+	int status;
 
 	/* The caller may ignore SIGCHLD, and restart would then miss the child's status. */
 	(void)signal(SIGCHLD, SIG_DFL);
@@ -247,14 +224,14 @@ int main(int argc, char **argv)
 	for (int fd = 0; fd <= STDERR_FILENO; fd++)
 		if (fcntl(fd, F_GETFD) < 0 && open("/dev/null", O_RDWR) != fd)
 			return SAVED_FAILED;
-	connection = saved_open(NAME, argv, &frame, &status);
-	if (connection < 0)
+	status = saved_follow(argv, &frame, take_frame);
+	/* If ssid has ended, the child may run or be killed: its wait status will show which. */
+	if (status == SAVED_CONTINUES)
+		status = child ? 0 : saved_complain(SAVED_UNAVAILABLE, "the node daemon has ended", NULL);
+	if (!child)
 		return status;
-	status = follow();
-	close(connection);
-	if (!child || status) {
-		if (child)
-			(void)kill(child, SIGKILL);
+	if (status) {
+		(void)kill(child, SIGKILL);
 		return status;
 	}
 	accompany();

@@ -7,8 +7,9 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/types.h>
 #include <unistd.h>
+
+#include "../lib/closed.h"
 
 int saved_report(int connection, int failure)
 {
@@ -17,19 +18,28 @@ int saved_report(int connection, int failure)
 	return local_send_frame(connection, LOCAL_REPORT, &number, sizeof(number));
 }
 
-int saved_open(const char *name, char **argv, struct local_frame *first, int *status)
+int saved_complain(int status, const char *what, const char *why)
+{
+	(void)dprintf(STDERR_FILENO, "%s: %s%s%s\n", SAVED_NAME, what, why ? ": " : "", why ? why : "");
+	return status;
+}
+
+int saved_follow(char **argv, struct local_frame *frame, int (*take)(int connection))
 {
 	char *const none[] = { NULL };
 	size_t size = 0;
 	char *request = local_request(argv, none, "", 0, &size);
-	const int connection = request ? local_open(request, size, first, local_deadline()) : -1;
+	CLOSED const int connection = request ? local_open(request, size, frame, local_deadline()) : -1;
+	int status;
 
-	if (connection < 0) {
-		*status = !request || errno == ENOSYS ? SAVED_FAILED : SAVED_UNAVAILABLE;
-		(void)dprintf(STDERR_FILENO, "%s: %s\n", name,
-			      request && errno == ENOSYS ? "this is no node of a cluster" : strerror(errno));
-	}
-	return connection;
+	if (connection < 0 && errno == ENOSYS)
+		return saved_complain(SAVED_FAILED, "this is no node of a cluster", NULL);
+	if (connection < 0)
+		return saved_complain(request ? SAVED_UNAVAILABLE : SAVED_FAILED, strerror(errno), NULL);
+	do
+		status = take(connection);
+	while (status == SAVED_CONTINUES && !local_receive(connection, frame));
+	return status;
 }
 
 int saved_take(const struct local_frame *frame)

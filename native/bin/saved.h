@@ -14,9 +14,14 @@
 
 enum { SAVED_FAILED = 1, SAVED_UNAVAILABLE = 69, SAVED_CONTINUES = -1 };
 
+extern const char SAVED_NAME[]; /* the program's */
+
 int saved_report(int connection, int failure);
-/* Sends the request; returns the connection, or prints an error, sets *status and returns -1. */
-int saved_open(const char *name, char **argv, struct local_frame *first, int *status);
+/* Prints an error, and returns `status`; `why` may be NULL. */
+int saved_complain(int status, const char *what, const char *why);
+/* Sends the request, and calls `take` for each frame until that returns an exit status. Returns the
+ * exit status, or SAVED_CONTINUES if ssid ends first. */
+int saved_follow(char **argv, struct local_frame *frame, int (*take)(int connection));
 /* Takes a frame that concerns no file; returns the exit status, SAVED_CONTINUES before the end. */
 int saved_take(const struct local_frame *frame);
 
