@@ -19,7 +19,6 @@
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/prctl.h>
-#include <sys/resource.h>
 #include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -31,6 +30,7 @@
 
 #include "children.h"
 #include "ghost.h"
+#include "mirror.h"
 #include "../lib/closed.h"
 #include "../lib/local.h"
 
@@ -131,28 +131,6 @@ static void open_terminal(const struct ghost_order *order)
 }
 
 /* -- the ghost mirrors the body's state ------------------------------------------------------- */
-
-/* Takes a signal. All signals must be blocked, and have their default actions. */
-static void raise_signal(int number)
-{
-	const uint64_t set = (uint64_t)1 << (number - 1);
-
-	(void)kill(getpid(), number);
-	(void)syscall(__NR_rt_sigprocmask, SIG_UNBLOCK, &set, NULL, sizeof(set));
-	(void)syscall(__NR_rt_sigprocmask, SIG_BLOCK, &set, NULL, sizeof(set));
-}
-
-static void end_as(int status)
-{
-	const struct rlimit none = { 0 };
-
-	if (!WIFSIGNALED(status))
-		_exit(WEXITSTATUS(status));
-	/* The useful core dump is on the body's node. */
-	(void)setrlimit(RLIMIT_CORE, &none);
-	raise_signal(WTERMSIG(status));
-	_exit(128 + WTERMSIG(status));
-}
 
 static void take_state(const struct ghost_order *order)
 {

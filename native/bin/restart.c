@@ -13,12 +13,12 @@
 #include <signal.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "mirror.h"
 #include "saved.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
@@ -152,31 +152,6 @@ static void block(sigset_t *set)
 	(void)sigprocmask(SIG_BLOCK, &all, NULL);
 }
 
-/* Stops or ends by a signal, blocked or not; returns when we are continued. */
-static void raise_signal(int number)
-{
-	sigset_t one;
-
-	sigemptyset(&one);
-	sigaddset(&one, number);
-	(void)raise(number);
-	(void)sigprocmask(SIG_UNBLOCK, &one, NULL);
-	(void)sigprocmask(SIG_BLOCK, &one, NULL);
-}
-
-static void end(int status)
-{
-	const int number = WTERMSIG(status);
-
-	if (WIFEXITED(status))
-		_exit(WEXITSTATUS(status));
-	/* The core, if there is to be one, is the child's. */
-	(void)setrlimit(RLIMIT_CORE, &(struct rlimit){ 0, 0 });
-	(void)signal(number, SIG_DFL);
-	raise_signal(number);
-	_exit(128 + number);
-}
-
 /* Mirrors the child's state changes; returns whether the child has been continued. */
 static bool look(void)
 {
@@ -188,7 +163,7 @@ static bool look(void)
 		if (WIFSTOPPED(status))
 			raise_signal(WSTOPSIG(status));
 		else if (!continued)
-			end(status);
+			end_as(status);
 	}
 	return continued;
 }
