@@ -95,7 +95,8 @@ static void add(struct space *space, uint64_t at, uint64_t source, uint64_t page
 	space->ranges[space->count++] = (struct range){ at, source, pages };
 }
 
-/* Removes the ranges between two addresses, and adds them to `out` if that is given. */
+/* Removes the ranges between two addresses, and adds them to `out` if that is given. `out` may be
+ * `space`: the loop runs backwards, so it meets no added range. */
 static void cut(struct space *space, uint64_t start, uint64_t end, struct space *out, uint64_t shift)
 {
 	for (size_t i = space->count; i-- > 0;) {
@@ -113,16 +114,6 @@ static void cut(struct space *space, uint64_t start, uint64_t end, struct space 
 		if (out)
 			add(out, from + shift, one.source + (from - one.at), (to - from) / PAGE);
 	}
-}
-
-static void move(struct space *space, uint64_t from, uint64_t to, uint64_t size)
-{
-	struct space moved = { .ranges = NULL };
-
-	cut(space, from, from + size, &moved, to - from);
-	for (size_t i = 0; i < moved.count; i++)
-		add(space, moved.ranges[i].at, moved.ranges[i].source, moved.ranges[i].pages);
-	free(moved.ranges);
 }
 
 static void forget(size_t place)
@@ -210,7 +201,8 @@ static void hear(size_t place)
 			bear(place, (int)one->arg.fork.ufd);
 			break;
 		case UFFD_EVENT_REMAP:
-			move(&spaces[place], one->arg.remap.from, one->arg.remap.to, one->arg.remap.len);
+			cut(&spaces[place], one->arg.remap.from, one->arg.remap.from + one->arg.remap.len,
+			    &spaces[place], one->arg.remap.to - one->arg.remap.from);
 			break;
 		case UFFD_EVENT_REMOVE:
 		case UFFD_EVENT_UNMAP:
