@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import re
@@ -108,5 +109,5 @@ class Inodes:
     def find(self, number: int) -> tuple[int, str]:
         """Return node and path; raises FileNotFoundError."""
         if not FIRST <= number < FIRST + len(self._all):
-            raise FileNotFoundError(number)
+            raise FileNotFoundError(errno.ENOENT, f"no inode {number}")
         return self._all[number - FIRST]

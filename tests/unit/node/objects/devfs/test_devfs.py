@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
+import errno
 import os
 import re
 import stat
@@ -51,6 +52,12 @@ def test_inode_numbers_survive_a_restart(tmp_path: Path) -> None:
         again.find(1)
     with pytest.raises(FileNotFoundError):
         again.find(100)
+
+
+def test_an_unknown_inode_has_an_errno_for_the_kernel(tmp_path: Path) -> None:
+    with pytest.raises(FileNotFoundError) as caught:
+        Inodes(tmp_path / "names").find(100)
+    assert caught.value.errno == errno.ENOENT
 
 
 def test_a_terminals_number_tells_its_node() -> None:
