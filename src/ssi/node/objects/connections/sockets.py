@@ -6,7 +6,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import struct
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from ssi.common.wire import Record
 from ssi.node.base.netlink import Netlink
@@ -23,7 +23,14 @@ _REPLY = struct.Struct("=BBBB48sIIIII")
 _ALL = 0xFFFFFFFF
 _REPAIR = 19
 
-_BEGINS, _UNCONNECTED, _LISTENS = 3, 7, 10
+_BEGINS, _ENDED, _UNCONNECTED, _LISTENS = 3, 6, 7, 10
+
+States = Mapping[Protocol, int]
+"""Selects sockets: a bit for each wanted state, by protocol."""
+
+EVERY: States = dict.fromkeys(Protocol, _ALL)
+LISTENING: States = {Protocol.TCP: 1 << _LISTENS, Protocol.UDP: 1 << _UNCONNECTED}
+CONNECTED: States = {Protocol.TCP: 0x1FFF & ~(1 << _LISTENS | 1 << _UNCONNECTED | 1 << _ENDED)}
 
 
 class Socket(Record):
@@ -39,6 +46,8 @@ class Socket(Record):
     """Unread bytes; for a listening socket, the connections that are not accepted yet."""
     name: bytes = b""
     """The request that names exactly this socket to the kernel."""
+    attributes: bytes = b""
+    """The netlink attributes of the kernel's report."""
 
     @property
     def begins(self) -> bool:
@@ -66,21 +75,21 @@ def _name(family: int, address: bytes) -> str:
     return socket.inet_ntoa(address[:4]) if family == socket.AF_INET else read_address(address)
 
 
-def list_all() -> Iterator[tuple[int, Socket]]:
-    """Yield all sockets with their inodes; raises OSError.
+def list_all(wanted: States = EVERY) -> Iterator[tuple[int, Socket]]:
+    """Yield all wanted sockets with their inodes; raises OSError.
 
     A connection that is not accepted yet has inode 0.
     """
     with Netlink(_SOCK_DIAG) as line:
-        for protocol in Protocol:
+        for protocol, states in wanted.items():
             for family in socket.AF_INET, socket.AF_INET6:
-                question = _ASK.pack(family, NUMBERS[protocol], 0, _ALL) + bytes(_ID.size)
+                question = _ASK.pack(family, NUMBERS[protocol], 0, states) + bytes(_ID.size)
                 for reply in line.dump(_BY_FAMILY, question):
                     kind, state, _, _, ends, _, unread, _, _, inode = _REPLY.unpack_from(reply)
                     own_port, other_port, own, other, _, _ = _ID.unpack(ends)
                     names = _name(kind, own), own_port, _name(kind, other), other_port
                     name = _ASK.pack(kind, NUMBERS[protocol], 0, _ALL) + ends
-                    yield inode, Socket(protocol, state, *names, unread, name)
+                    yield inode, Socket(protocol, state, *names, unread, name, reply[_REPLY.size :])
 
 
 def list_of(pid: int) -> dict[int, Socket]:

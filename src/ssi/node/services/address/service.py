@@ -31,7 +31,7 @@ from ssi.node.objects.connections.connections import Connections, MovePorts, Rou
 from ssi.node.services.address.conf import follow_conf
 from ssi.node.services.address.interface import add_routes, find_places, prepare
 from ssi.node.services.address.ipvs import Ipvs
-from ssi.node.services.address.ports import PORTS, Sockets, merge_ports
+from ssi.node.services.address.ports import PORTS, find_ports, list_connections, merge_ports
 from ssi.node.services.address.served import Served
 from ssi.node.services.leveller.choice import Load
 
@@ -102,11 +102,11 @@ class ClusterAddress:
         """Serve until cancelled."""
         await self._cluster.wait_known()
         try:
-            ipvs, sockets = Ipvs(self._initial[0]), Sockets()
+            ipvs = Ipvs(self._initial[0])
         except OSError as error:
             logger.warning("%s leads nowhere: this kernel has no IPVS: %s", self._initial[0], error)
             return
-        with ipvs, sockets:
+        with ipvs:
             try:
                 prepare(self._interface)
                 ipvs.accept_sync(self._interface)
@@ -117,7 +117,7 @@ class ClusterAddress:
                 logger.error("the cluster's addresses: %s", error)
                 return
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._report_ports(sockets))
+                group.create_task(self._report_ports())
                 group.create_task(self._follow())
                 group.create_task(auto_restart("cvip.conf", lambda: follow_conf(self._cluster)))
 
@@ -140,15 +140,13 @@ class ClusterAddress:
             add_routes(self._interface, ipv6=is_ipv6(address))
         self._served[address] = Served(address, self._cluster.node, self._interface)
 
-    async def _report_ports(self, sockets: Sockets) -> None:
+    async def _report_ports(self) -> None:
         node, boot = self._cluster.node, self._cluster.boot
         while True:
             state = self._cluster.known
             with contextlib.suppress(OSError):  # the next round asks again
                 reported = state.listeners.ports_of(node, boot) if state else {}
-                ports = merge_ports(
-                    sockets.find_ports(self._served), reported, self._list_unsettled()
-                )
+                ports = merge_ports(find_ports(self._served), reported, self._list_unsettled())
                 if state and reported != ports:
                     self._cluster.propose(Listen(node, boot, ports))
             self._poll_now.clear()
@@ -252,8 +250,7 @@ class ClusterAddress:
     async def _answer_connections(self, request: ListConnections, _: Call) -> bytes:
         address = parse_cluster_address(request.address)
         try:
-            with Sockets() as sockets:
-                connections = sockets.list_connections(address)
+            connections = list_connections(address)
         except OSError as error:
             raise SsiError(f"the kernel does not list its sockets: {error}") from error
         # Until a process resumes here, its connections still belong to the source.

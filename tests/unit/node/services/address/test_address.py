@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import contextlib
 import socket
-from collections.abc import Iterator
 
 import pytest
 
@@ -23,7 +21,7 @@ from ssi.node.cluster.state.listeners import (
 )
 from ssi.node.cluster.state.view import Node, NodeState, View
 from ssi.node.services.address.ipvs import Dest, parse_table
-from ssi.node.services.address.ports import PORTS, Sockets
+from ssi.node.services.address.ports import PORTS, find_ports, list_connections
 from ssi.node.services.address.served import WEIGHT, choose_dests
 from ssi.node.services.leveller.choice import Load
 from support.operations import transmit
@@ -49,12 +47,6 @@ def tcp(number: int) -> Port:
     return Port(Protocol.TCP, number)
 
 
-@pytest.fixture
-def sockets() -> Iterator[Sockets]:
-    with contextlib.closing(Sockets()) as sockets:
-        yield sockets
-
-
 def test_reads_the_table() -> None:
     assert parse_table(TABLE, "192.168.50.200") == {
         tcp(7000): {3: Dest(20, 11), 2: Dest(0, 1)}, Port(Protocol.UDP, 53): {},
@@ -62,8 +54,8 @@ def test_reads_the_table() -> None:
     assert parse_table(TABLE, f"{NETWORK6}200") == {tcp(7000): {112: Dest(20, 1)}}
 
 
-def finds(sockets: Sockets, port: Port, *, at: str) -> bool:
-    return port in sockets.find_ports([OWN, OTHER, OWN6]).get(at, ())
+def finds(port: Port, *, at: str) -> bool:
+    return port in find_ports([OWN, OTHER, OWN6]).get(at, ())
 
 
 @pytest.mark.parametrize(
@@ -71,39 +63,39 @@ def finds(sockets: Sockets, port: Port, *, at: str) -> bool:
     [("", ALL_IPV4, OWN), (OWN, OWN, OWN), (OTHER, OTHER, OTHER), ("::", ALL, OWN),
      ("::", ALL, OWN6), ("::", ALL_IPV6, OWN6), (OWN6, OWN6, OWN6)],
 )  # fmt: skip
-def test_finds_listeners(sockets: Sockets, bound: str, at: str, target: str) -> None:
+def test_finds_listeners(bound: str, at: str, target: str) -> None:
     family = socket.AF_INET6 if ":" in bound else socket.AF_INET
     with socket.create_server((bound, 0), family=family, dualstack_ipv6=at == ALL) as server:
         port = server.getsockname()[1]
-        assert finds(sockets, tcp(port), at=at)
+        assert finds(tcp(port), at=at)
         with socket.create_connection((target, port)) as client:
             there, _ = server.accept()
             with there:
                 address, client_port = client.getsockname()[:2]
                 packed = pack(address) + PORTS.pack(client_port, port)
                 for own in OWN, OTHER, OWN6:
-                    assert (packed in sockets.list_connections(own)) is (own == target)
-    assert not finds(sockets, tcp(port), at=at)
+                    assert (packed in list_connections(own)) is (own == target)
+    assert not finds(tcp(port), at=at)
 
 
-def test_two_servers_for_both_kinds_are_as_one(sockets: Sockets) -> None:
+def test_two_servers_for_both_kinds_are_as_one() -> None:
     with socket.create_server(("", 0)) as server:
         port = server.getsockname()[1]
-        assert finds(sockets, tcp(port), at=ALL_IPV4)
+        assert finds(tcp(port), at=ALL_IPV4)
         with socket.create_server(("::", port), family=socket.AF_INET6):
-            assert finds(sockets, tcp(port), at=ALL)
+            assert finds(tcp(port), at=ALL)
 
 
-def test_other_addresses_do_not_count(sockets: Sockets) -> None:
+def test_other_addresses_do_not_count() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = tcp(server.getsockname()[1])
-        assert not any(port in ports for ports in sockets.find_ports([OWN]).values())
+        assert not any(port in ports for ports in find_ports([OWN]).values())
     for bound, own in ("", OWN), (OWN, OWN), ("::", OWN6), (OWN6, OWN6):
         family = socket.AF_INET6 if ":" in bound else socket.AF_INET
         with socket.socket(family, socket.SOCK_DGRAM) as server:
             server.bind((bound, 0))
             port = Port(Protocol.UDP, server.getsockname()[1])
-            assert finds(sockets, port, at=own) is (bound == own)
+            assert finds(port, at=own) is (bound == own)
 
 
 def test_a_busier_node_gets_less_weight() -> None:
