@@ -43,26 +43,18 @@ class _Watched:
     """A process whose files stay open between requests, so that a reread is one system call."""
 
     def __init__(self, pid: int) -> None:
-        """Open the process's files; raises OSError if the process is gone."""
         self.row: Row | None = None
+        self.changed = 0
+        """The number of the change that made `row`."""
         self.seen = ("", "")
         self._pid = pid
         self._files: list[int] = []
-        self._open()
-
-    def _open(self) -> None:
-        try:
-            for name in ("stat", "status"):
-                path = f"/proc/{self._pid}/{name}"
-                self._files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
-        except OSError:
-            self.close()
-            raise
 
     def read(self) -> tuple[str, str]:
-        """Return stat and status; raises OSError if the process is gone."""
+        """Return stat and status; after an OSError the process is gone, and `close` is due."""
         if not self._files:
-            self._open()
+            for name in ("stat", "status"):
+                self._files.append(os.open(f"/proc/{self._pid}/{name}", os.O_RDONLY | os.O_CLOEXEC))
         stat, status = (os.pread(fd, MAX_FILE, 0) for fd in self._files)
         if not stat or not status:
             raise ProcessLookupError
@@ -103,7 +95,6 @@ class Own:
         """Numbers of changes are of this daemon only."""
         self._number = 0
         self._watched: dict[int, _Watched] = {}
-        self._changed: dict[int, int] = {}
         self._gone: dict[int, int] = {}
         """The number of the change in which a process was gone."""
         self._forgotten = 0
@@ -121,8 +112,8 @@ class Own:
         # Before the first part: another node's request may scan while a part waits to be sent.
         rows = [
             watched.row
-            for pid, watched in self._watched.items()
-            if watched.row and (whole or self._changed[pid] > since)
+            for watched in self._watched.values()
+            if watched.row and (whole or watched.changed > since)
         ]
         gone = [pid for pid, number in self._gone.items() if number > since and not whole]
         number = self._number
@@ -180,7 +171,6 @@ class Own:
     def _drop(self, pid: int) -> None:
         if watched := self._watched.pop(pid, None):
             watched.close()
-            self._changed.pop(pid, None)
             self._gone[pid] = self._number
             while len(self._gone) > REMEMBERED:
                 self._forgotten = max(self._forgotten, self._gone.pop(next(iter(self._gone))))
@@ -200,7 +190,7 @@ class Own:
                 continue
             if pid in memories:  # or the next scan reads the memory
                 watched.seen = texts
-            self._changed[pid] = self._number
+            watched.changed = self._number
             self._gone.pop(pid, None)
 
     async def _read_memories(self, pids: Collection[int]) -> Mapping[int, Memory]:
