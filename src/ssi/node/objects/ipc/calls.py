@@ -104,7 +104,7 @@ class Calls:
             if result >= 0 and kind is not Kind.MEMORY:
                 # A node that knows an object keeps a snapshot.
                 await self._porter.ask(home.owner, requests.fetch_snapshot(kind, result))
-            return _read(result, b"")
+            return _to_verdict(result)
 
         return await self._at_home(call, find, attempt)
 
@@ -154,23 +154,18 @@ class Calls:
         home = self._homes.home_of(kind, identifier)
         return home == self._homes.own and not self._segments.is_shared(identifier)
 
-    async def _control_memory(self, call: HeldCall, command: int, address: int) -> Verdict:
-        caller, identifier = read_caller(call.thread), call.int_at(0)
-        if command == SET:
-            data = read_memory(call.thread, address, SIZE)
-            return await self._do_to_memory(call, identifier, command, caller, data)
-        verdict = await self._do_to_memory(call, identifier, command, caller)
-        return _write(verdict, address)
-
-    async def _do_to_memory(
-        self, call: HeldCall, identifier: int, command: int, caller: Caller, data: bytes = b""
+    async def _control_memory(
+        self, call: HeldCall, identifier: int, command: int, caller: Caller, address: int
     ) -> Verdict:
-        """Ask a segment's home to perform IPC_STAT or IPC_SET."""
+        """Ask a segment's home to perform IPC_STAT or IPC_SET, with the buffer at `address`."""
+        data = read_memory(call.thread, address, SIZE) if command == SET else b""
 
         async def attempt(home: Home) -> Verdict | None:
             request = ControlSegment(home.boot, identifier, command, caller, data)
-            done = await self._rpc.ask(home.node, request)
-            return None if done is None else _read(*done)
+            if (done := await self._rpc.ask(home.node, request)) is None:
+                return None
+            result, status = done
+            return _to_verdict(result, (address, status) if command == STAT else None)
 
         return await self._at_home(call, partial(self._find_segment, identifier), attempt)
 
@@ -189,7 +184,8 @@ class Calls:
         if kind is Kind.MEMORY and command in LOCKING:
             return await self._attach(call)
         if kind is Kind.MEMORY and command in {SET, STAT}:
-            return await self._control_memory(call, command, address)
+            caller = read_caller(call.thread)
+            return await self._control_memory(call, call.int_at(0), command, caller, address)
         return Verdict(error=errno.EINVAL)
 
     async def _stat_by_index(
@@ -203,12 +199,12 @@ class Calls:
             return Verdict(error=errno.EINVAL)
         reader = ROOT if command == BY_INDEX_ANY[kind] else caller
         if kind is Kind.MEMORY:
-            verdict = await self._do_to_memory(call, found, STAT, reader)
+            verdict = await self._control_memory(call, found, STAT, reader, address)
         else:
             frame = requests.control(kind, found, STAT, reader)
             done = await self._porter.ask(home.owner, frame)
-            verdict = _read(done.result, done.data)
-        return _write(dataclasses.replace(verdict, result=found), address)
+            verdict = _to_verdict(done.result, (address, done.data))
+        return dataclasses.replace(verdict, result=found)
 
 
 def _ours(judge: Judge) -> Judge:
@@ -226,12 +222,5 @@ def _ours(judge: Judge) -> Judge:
     return judge_ours
 
 
-def _read(result: int, data: bytes) -> Verdict:
-    return Verdict(result, data=data) if result >= 0 else Verdict(error=-result)
-
-
-def _write(verdict: Verdict, address: int) -> Verdict:
-    """Return a verdict that writes its data to the caller's `address`."""
-    if verdict.error:
-        return verdict
-    return dataclasses.replace(verdict, written=(address, verdict.data))
+def _to_verdict(result: int, written: tuple[int, bytes] | None = None) -> Verdict:
+    return Verdict(result, written=written) if result >= 0 else Verdict(error=-result)

@@ -157,33 +157,28 @@ class Segments:
         """Move a segment into a file, unless already done; raises OSError."""
         if not (one := self._kernel.find(identifier)):
             size = int.from_bytes(about[48:56], "little")
-            file, path = self._make_file(identifier, -(-size // PAGE) * PAGE)
-            try:
-                self._kernel.back(identifier, file)
-            except OSError as error:
-                path.unlink(missing_ok=True)
-                # An earlier ssid may have moved the segment before being killed.
-                if error.errno != errno.EEXIST:
-                    raise
-            finally:
-                os.close(file)
+            self._back(identifier, -(-size // PAGE) * PAGE)
             one = self._kernel.find(identifier)
         if one is None:
             raise OSError(errno.EIDRM, "the segment was removed")
         return one
 
-    def _make_file(self, identifier: int, size: int) -> tuple[int, Path]:
-        """Create a segment's file, with a name that identifies the segment."""
+    def _back(self, identifier: int, size: int) -> None:
+        """Move a segment into a new file, with a name that identifies the segment."""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         path = self._directory / f"{identifier}-new-{os.urandom(6).hex()}"
         file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
             os.ftruncate(file, size)
-            return file, path.rename(self._directory / f"{identifier}-{os.fstat(file).st_ino}")
-        except OSError:
-            os.close(file)
+            path = path.rename(self._directory / f"{identifier}-{os.fstat(file).st_ino}")
+            self._kernel.back(identifier, file)
+        except OSError as error:
             path.unlink(missing_ok=True)
-            raise
+            # An earlier ssid may have moved the segment before being killed.
+            if error.errno != errno.EEXIST:
+                raise
+        finally:
+            os.close(file)
 
     async def complete(self, identifier: int, about: bytes) -> bytes:
         """Return the home's IPC_STAT data, merged with the figures of all other nodes."""
