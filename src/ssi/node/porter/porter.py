@@ -48,7 +48,6 @@ class End(Record):
     """An object of this node that another node has open."""
 
     kind: Kind
-    owner: int
     number: int
     about: bytes
 
@@ -310,7 +309,7 @@ class Porter:
     def _on_packet(self, packet: bytes, fds: Sequence[int]) -> None:
         frame = Frame.unpack(packet)
         if frame.type == Type.HELD:
-            end = End(frame.kind, frame.owner, frame.end, frame.data)
+            end = End(frame.kind, frame.end, frame.data)
             self.ends[frame.kind, frame.end] = end
             self.on_held[frame.kind](end, fds)
             return

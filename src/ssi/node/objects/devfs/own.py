@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
 import stat
@@ -55,12 +56,9 @@ def list_directory(root: Path, path: str) -> list[FileInfo]:
         return []
     found = []
     for name in sorted(os.listdir(root / path)):
-        try:
-            info = stat_file(root, f"{path}/{name}".lstrip("/"), name)
-        except FileNotFoundError:
-            continue
-        if info:
-            found.append(info)
+        with contextlib.suppress(FileNotFoundError):
+            if info := stat_file(root, f"{path}/{name}".lstrip("/"), name):
+                found.append(info)
     return found
 
 

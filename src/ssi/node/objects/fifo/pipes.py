@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 import collections
-import contextlib
 import errno
 import os
 from typing import Annotated
 
-from ssi.common.errors import NodeLost
 from ssi.common.wire import Word
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -122,7 +120,8 @@ class Pipes:
             nodes = sorted(self._rpc.alive)
             opened = {node: await self._open_for(node, name) for node in nodes}
             for node, ends in opened.items():
-                await self._attach(node, ends)
+                for end in await self._rpc.ask_or(node, AttachEnds(self._homes.own.boot, ends), []):
+                    await self._porter.close_for(self._porter.owner(node), Kind.FIFO, end)
             await self._homes.settle(name)
         finally:
             self._gathering.discard(name)
@@ -130,14 +129,8 @@ class Pipes:
 
     async def _open_for(self, node: int, name: str) -> list[tuple[int, int]]:
         ends = []
-        with contextlib.suppress(NodeLost):
-            for serial, flags in await self._rpc.ask(node, ListEnds(name, self._homes.own.boot)):
-                end = await self._open(node, GATHERED | serial, name, flags, Flag.STANDS)
-                if end > 0:
-                    ends.append((serial, end))
+        for serial, flags in await self._rpc.ask_or(node, ListEnds(name, self._homes.own.boot), []):
+            end = await self._open(node, GATHERED | serial, name, flags, Flag.STANDS)
+            if end > 0:
+                ends.append((serial, end))
         return ends
-
-    async def _attach(self, node: int, ends: list[tuple[int, int]]) -> None:
-        with contextlib.suppress(NodeLost):
-            for end in await self._rpc.ask(node, AttachEnds(self._homes.own.boot, ends)):
-                await self._porter.close_for(self._porter.owner(node), Kind.FIFO, end)

@@ -26,6 +26,7 @@ from ssi.node.base.caller import read_caller
 from ssi.node.base.peer import Peer
 from ssi.node.base.pids import any_pid
 from ssi.node.base.processes import is_ending
+from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.socketnames import MAX_INODE, SocketName
 from ssi.node.base.socketnames import SIZE as NAME_SIZE
 from ssi.node.base.waiting import wait_until
@@ -201,12 +202,9 @@ class UnixSockets:
                 except OSError as error:
                     raise Refused(error.errno or errno.EIO) from error
             faults.hit("unix-proxy")
-            try:
+            with on_failure(lambda: self._links.drop(spec)):
                 if self._owner(node) != owner:
                     raise NodeLost(f"node{node} was lost")
-            except BaseException:
-                self._links.drop(spec)
-                raise
         if sought.kind == socket.SOCK_DGRAM:
             self._finish_closed(client)
             self._sending[sought.file, client, sought.own] = sought.number, number
