@@ -38,24 +38,13 @@ class Detection:
         self._switch = switch
         self._crash = crash
         self._group = group
-        self._dead: set[int] = set()
+        self._died: set[int] = set()
+        """The nodes that have ever died; those among the members have a new boot."""
         self._samples: dict[int, tuple[float, Activity]] = {}
-        self._rings: dict[int, int] = {}
-        """The number of each node's ring."""
-
-    def started(self, node: int) -> None:
-        """Record a new boot of `node`."""
-        self._dead.discard(node)
-
-    def saw(self, member: Member, ring: int) -> None:
-        """Record that `member` has a new ring."""
-        self._rings[member.number] = ring
-        self._suspects.forget(member.number)
 
     def died(self, node: int) -> None:
         """Have the other nodes form a ring without `node`, whose death is confirmed."""
-        self._dead.add(node)
-        self._rings.pop(node, None)
+        self._died.add(node)
         self._suspects.forget(node)
         self._group.create_task(self._take_out(node))
 
@@ -65,7 +54,7 @@ class Detection:
         missed = (set(witness.ring) & self._members.keys()) - heard - {witness.number}
         silent = {node: self._sample(node) for node in missed}
         # corosync also waits for a node that died before it was in a ring.
-        gone = set(self._dead)
+        gone = self._died - self._members.keys()
         for decision in self._suspects.report(witness.number, heard, silent, time.monotonic()):
             if decision.why:
                 logger.info("node%d misses node %s: killing node%d, as %s", witness.number,
@@ -83,7 +72,7 @@ class Detection:
 
     async def _take_out(self, node: int) -> None:
         receivers = list(self._members.values())
-        while receivers and node in self._dead:
+        while receivers and node not in self._members:
             for receiver in receivers:
                 await self._send_leave(receiver, {node})
             await asyncio.sleep(AGAIN_S)
@@ -93,6 +82,6 @@ class Detection:
         """Send a leave; it disturbs no working ring that lacks the nodes already."""
         node = receiver.number
         if gone:
-            ring = 0 if set(gone).isdisjoint(receiver.ring) else self._rings.get(node, 0)
+            ring = 0 if set(gone).isdisjoint(receiver.ring) else receiver.ring_number
             leave = totem.render_leave(node, ring, gone)
             await self._switch.send(node, render_datagram(node, totem.PORT, leave))

@@ -39,6 +39,7 @@ class Member:
     """Why the node cannot continue without an administrator."""
     health: Health = dataclasses.field(default_factory=Health)
     ring: tuple[int, ...] = ()
+    ring_number: int = 0
     quorate: bool = False
     membership: Membership = NO_VIEW
     going: str = ""

@@ -100,8 +100,8 @@ class Supervisor:
         self._root = root
         self._arbiter = Arbiter()
         self._fencing = Fencing(self._arbiter, self.changes, self.crash, spec.token_ms)
-        suspects = Suspects(self._arbiter, spec.token_ms)
-        self._detection = Detection(suspects, self.members, switch, self.crash, group)
+        self._suspects = Suspects(self._arbiter, spec.token_ms)
+        self._detection = Detection(self._suspects, self.members, switch, self.crash, group)
         self.notes: list[str] = []
         """Notes on missing features, for the user who starts the cluster."""
         self._runs = 0
@@ -322,7 +322,6 @@ class Supervisor:
         self.cpus.place(member.number, virtual.process.group)
         self.losses.pop(member.number, None)
         self._arbiter.started(member.number)
-        self._detection.started(member.number)
         with self.place.groups.open("a") as groups:
             groups.write(f"{virtual.process.group}\n")
         self.changes.notify()
@@ -465,9 +464,10 @@ class Supervisor:
 
     def _on_ring(self, ring: RingChanged, member: Member) -> None:
         member.ring = tuple(sorted(ring.members))
+        member.ring_number = ring.ring
         member.quorate = ring.quorate
         self._arbiter.saw(member.number, frozenset(ring.members))
-        self._detection.saw(member, ring.ring)
+        self._suspects.forget(member.number)
         self._give_orders()
         self.changes.notify()
 
