@@ -19,13 +19,15 @@ BEHIND = 1 << 20
 class Console:
     """The host's end of a node's console."""
 
-    def __init__(self, log: Path) -> None:
-        """Make the console; the caller closes `uml_ends` once the UML process has them."""
+    def __init__(self, log: Path, theirs: contextlib.ExitStack) -> None:
+        """Make the console; `theirs` closes `uml_ends` once the UML process has them."""
         # Pipes: UML writes an echo byte by byte, and a socket has space for only 300 writes.
         # A byte that finds no space is not echoed until the next key, if at all.
         uml_input, self._typing = os.pipe()
         self._saying, uml_output = os.pipe()
-        self.uml_ends: tuple[int, ...] = (uml_input, uml_output)
+        self.uml_ends = (uml_input, uml_output)
+        for end in self.uml_ends:
+            theirs.callback(os.close, end)
         for end in (self._typing, self._saying):
             os.set_blocking(end, False)
         self._log = log.open("ab", buffering=0)
@@ -72,16 +74,9 @@ class Console:
         else:
             loop.remove_writer(self._typing)
 
-    def close_uml_ends(self) -> None:
-        """Close the UML process's pipe ends, after that process has started or failed to."""
-        for end in self.uml_ends:
-            os.close(end)
-        self.uml_ends = ()
-
     def close(self) -> None:
         """Log the remaining output and close the console."""
         self._read()
-        self.close_uml_ends()
         loop = asyncio.get_running_loop()
         loop.remove_reader(self._saying)
         loop.remove_writer(self._typing)

@@ -38,13 +38,13 @@ class VirtualNode:
             self.panic = notification.text
 
 
-async def _open_line(stack: contextlib.ExitStack) -> tuple[Line, socket.socket]:
-    """Return our end of a serial line, and the node's."""
-    ours, theirs = socket.socketpair()
-    stack.callback(theirs.close)
+async def _open_line(stack: contextlib.ExitStack, theirs: contextlib.ExitStack) -> tuple[Line, int]:
+    """Return our end of a serial line, which `stack` closes, and the node's end."""
+    ours, end = socket.socketpair()
+    theirs.enter_context(end)
     reader, writer = await asyncio.open_connection(sock=ours, limit=MAX_LINE)
     stack.callback(writer.transport.abort)
-    return Line(reader, writer), theirs
+    return Line(reader, writer), end.fileno()
 
 
 @contextlib.asynccontextmanager
@@ -57,19 +57,18 @@ async def run_node(
     the kernel holds the only copy and the switch sees the end of the node. `held` is a descriptor
     that the kernel inherits and keeps until it ends.
     """
-    with contextlib.ExitStack() as stack:
-        stack.callback(network.close)
-        console = Console(console_log)
+    with contextlib.ExitStack() as stack, contextlib.ExitStack() as theirs:
+        theirs.enter_context(network)
+        console = Console(console_log, theirs)
         stack.callback(console.close)
-        line, line_end = await _open_line(stack)
-        fence, fence_end = await _open_line(stack)
-        streams, streams_end = await _open_line(stack)
+        line, line_end = await _open_line(stack, theirs)
+        fence, fence_end = await _open_line(stack, theirs)
+        streams, streams_end = await _open_line(stack, theirs)
         notify = NotifySocket(spec.uml_dir / f"{spec.umid}.notify")
         stack.callback(notify.close)
         wires = NodeWires(
-            console=console.uml_ends, line=line_end.fileno(), fence=fence_end.fileno(),
-            streams=streams_end.fileno(), network=network.fileno(), notify=notify.path,
-        )  # fmt: skip
+            console.uml_ends, line_end, fence_end, streams_end, network.fileno(), notify.path
+        )
         links = stack.enter_context(Links(spec.uml_dir / spec.umid))
         spec = dataclasses.replace(
             spec, ramdisk=links.name(spec.ramdisk, "ramdisk"), swap=links.name(spec.swap, "swap"),
@@ -81,9 +80,7 @@ async def run_node(
             pass_fds=(*wires.console, wires.line, wires.fence, wires.streams, wires.network, held),
             log=log,
         )
-        console.close_uml_ends()
-        for end in (line_end, fence_end, streams_end, network):
-            end.close()
+        theirs.close()  # only the kernel holds its ends from now on
         node = VirtualNode(spec.node, process, console, line, fence, streams)
         notify.on_notification = node.on_notification
         try:
