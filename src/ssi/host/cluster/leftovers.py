@@ -12,7 +12,7 @@ import os
 import shutil
 import signal
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from ssi.common.errors import SsiError
 from ssi.common.wire import Record
@@ -21,13 +21,7 @@ from ssi.host.cluster.launch import locked
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
 from ssi.host.cluster.stopping import holds_lock, is_alive, wait_unlocked
-from ssi.host.cluster.strays import (
-    ENDS_WITHIN_S,
-    end_strays,
-    has_open,
-    list_processes,
-    read_argument_text,
-)
+from ssi.host.cluster.strays import ENDS_WITHIN_S, end_strays, find_holders
 
 ANSWERS_WITHIN_S = 5.0
 
@@ -101,7 +95,7 @@ def _end_hung(place: ClusterPlace) -> Iterator[Removed]:
     if not holds_lock(place) or _answers(place):
         return
     # The youngest first: the supervisor is its guard's child, and a guard then does the rest.
-    for pid in sorted(_find_guards(place), reverse=True):
+    for pid in sorted(find_holders(place.lock, f"{GUARD}\0{place.id}\0"), reverse=True):
         if not holds_lock(place):
             break
         with contextlib.suppress(ProcessLookupError):
@@ -122,11 +116,3 @@ def _answers(place: ClusterPlace) -> bool:
         else:
             return True
     return True
-
-
-def _find_guards(place: ClusterPlace) -> Iterable[int]:
-    """Yield the guard and the supervisor of the cluster: they hold its lock."""
-    for pid in list_processes():
-        argv = read_argument_text(pid).split()
-        if GUARD in argv and str(place.id) in argv and has_open(pid, place.lock):
-            yield pid

@@ -12,7 +12,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.host.cluster.spec import ClusterPlace, list_running
 from ssi.host.cluster.stopping import is_alive
-from ssi.host.uml.process import group_members, send_kill
+from ssi.host.uml.process import group_members, list_processes, read_proc, send_kill
 
 ENDS_WITHIN_S = 10.0
 
@@ -49,10 +49,9 @@ def _read_groups(place: ClusterPlace) -> set[int]:
 def _find_kernels(root: Path) -> set[int]:
     """Return the process groups of the kernels that have `root` open, recorded or not."""
     groups = set()
-    for pid in list_processes():
-        if "ubd0c=" in read_argument_text(pid) and has_open(pid, root):
-            with contextlib.suppress(ProcessLookupError):
-                groups.add(os.getpgid(pid))
+    for pid in find_holders(root, "ubd0c="):
+        with contextlib.suppress(ProcessLookupError):
+            groups.add(os.getpgid(pid))
     return groups
 
 
@@ -64,10 +63,10 @@ def _is_of(group: int, place: ClusterPlace) -> bool:
     members = group_members(group)
     if not members or not all(_is_ours(pid, group) for pid in members):
         return False
-    if any(f"uml_dir={place.runtime}/" in read_argument_text(pid) for pid in members):
+    if any(f"uml_dir={place.runtime}/" in read_proc(pid, "cmdline") for pid in members):
         return True
     # The kernel's own processes may be dead while its stub processes remain.
-    return group not in members and all(_read(pid, "comm").strip() == STUB for pid in members)
+    return group not in members and all(read_proc(pid, "comm").strip() == STUB for pid in members)
 
 
 def _is_ours(pid: int, session: int) -> bool:
@@ -86,28 +85,13 @@ def _kill_group(group: int) -> None:
         time.sleep(0.01)  # the processes are not our children, so wait(2) cannot be used
 
 
-# -- reading /proc -------------------------------------------------------------------------------
+def find_holders(path: Path, argument: str) -> list[int]:
+    """Return the other processes that have `path` open, and `argument` in their command line."""
+    named = (pid for pid in list_processes() if argument in read_proc(pid, "cmdline"))
+    return [pid for pid in named if pid != os.getpid() and _has_open(pid, path)]
 
 
-def list_processes() -> list[int]:
-    """Return the PIDs of all processes but this one."""
-    pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
-    return [pid for pid in pids if pid != os.getpid()]
-
-
-def read_argument_text(pid: int) -> str:
-    """Return a process's command line, separated by blanks; empty if the process has ended."""
-    return _read(pid, "cmdline").replace("\0", " ")
-
-
-def _read(pid: int, name: str) -> str:
-    try:
-        return Path(f"/proc/{pid}/{name}").read_text(errors="replace")
-    except OSError:
-        return ""
-
-
-def has_open(pid: int, path: Path) -> bool:
+def _has_open(pid: int, path: Path) -> bool:
     """Return whether a process has the file at `path` open, as far as we may know."""
     try:
         return any(fd.samefile(path) for fd in Path(f"/proc/{pid}/fd").iterdir())

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import shutil
-import signal
 import socket
 import struct
 import tempfile
@@ -19,6 +17,7 @@ from ssi.common.errors import SsiError
 from ssi.common.wire import Record
 from ssi.host.net.published import UDP, Published
 from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
+from ssi.host.uml.process import send_kill
 
 START_DEADLINE_S = 10
 PASST_BUFFER_BYTES = 8 << 20
@@ -133,8 +132,7 @@ async def uplinked(
                 with contextlib.suppress(SwitchLost):
                     await switch.detach_stream(uplink.port)
             finally:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
+                send_kill(process.pid)
                 await process.wait()
 
 

@@ -23,6 +23,19 @@ def become_subreaper() -> None:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_CHILD_SUBREAPER)")
 
 
+def list_processes() -> list[int]:
+    """Return the PIDs of all processes."""
+    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
+
+
+def read_proc(pid: int, name: str) -> str:
+    """Return a file of /proc/PID; empty if the process has ended."""
+    try:
+        return Path(f"/proc/{pid}/{name}").read_text(errors="replace")
+    except OSError:
+        return ""
+
+
 def group_members(group: int) -> list[int]:
     """Return the PIDs of the living processes in process group `group`."""
     return list(read_group(group))
@@ -31,17 +44,10 @@ def group_members(group: int) -> list[int]:
 def read_group(group: int) -> dict[int, list[str]]:
     """Return the fields of /proc/PID/stat behind the name, for each living process in `group`."""
     stats = {}
-    for entry in os.listdir("/proc"):
-        if not entry.isdigit():
-            continue
-        try:
-            stat = Path(f"/proc/{entry}/stat").read_text(errors="replace")
-        except OSError:
-            continue  # the process has just ended
-        fields = stat.rpartition(")")[2].split()
-        state, group_of_it = fields[0], int(fields[2])
-        if group_of_it == group and state not in "ZX":
-            stats[int(entry)] = fields
+    for pid in list_processes():
+        fields = read_proc(pid, "stat").rpartition(")")[2].split()
+        if fields and int(fields[2]) == group and fields[0] not in "ZX":
+            stats[pid] = fields
     return stats
 
 
