@@ -41,8 +41,6 @@ _MAPPED = bytes(10) + b"\xff\xff"
 class SwitchLost(SsiError):
     """The switch process ended or does not answer: the cluster has no network any more."""
 
-    code = "switch-lost"
-
 
 class PortKind(enum.IntEnum):
     """The kinds of peers at the switch's ports."""
@@ -204,7 +202,6 @@ class Switch:
         return self._closed.pop(0)
 
     async def _end(self) -> None:
-        asyncio.get_running_loop().remove_reader(self._control)
         self._lose("ended")
         with contextlib.suppress(ProcessLookupError):
             self._process.kill()

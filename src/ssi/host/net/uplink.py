@@ -27,13 +27,9 @@ PASST_BUFFER_BYTES = 8 << 20
 class NoUplink(SsiError):
     """The nodes have no uplink: passt is missing or cannot run here. The nodes still work."""
 
-    code = "no-uplink"
-
 
 class PortTaken(SsiError):
     """A port of the host that was to be published is in use, or not ours to use."""
-
-    code = "port-taken"
 
 
 class Uplink(Record):
