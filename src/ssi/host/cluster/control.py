@@ -152,8 +152,7 @@ class Control:
         leaving = asyncio.create_task(line.receive())
         try:
             await asyncio.wait({booting, leaving}, return_when=asyncio.FIRST_COMPLETED)
-            if not booting.done():
-                booting.cancel()
+            booting.cancel()
             await asyncio.wait({booting})
             if not booting.cancelled():
                 booting.result()

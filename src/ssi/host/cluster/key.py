@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 
 from ssi.common.errors import SsiError
@@ -19,9 +18,8 @@ def make_key(place: ClusterPlace) -> None:
     partial = place.key.with_suffix(".partial")
     partial.unlink(missing_ok=True)
     # The file is created with its final mode, so that no other user can ever read the key.
-    fd = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(fd, "wb") as file:
-        file.write(secrets.token_bytes(KEY_BYTES))
+    partial.touch(0o600, exist_ok=False)
+    partial.write_bytes(secrets.token_bytes(KEY_BYTES))
     partial.rename(place.key)
 
 

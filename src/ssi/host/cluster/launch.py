@@ -158,9 +158,8 @@ def _write_spec(place: ClusterPlace, request: StartRequest, source: str, softwar
         partial.rename(place.spec)
 
 
-@contextlib.contextmanager
-def _claimed_root(place: ClusterPlace) -> Iterator[int]:
-    """Hold the lock of the cluster's root; yields its descriptor, which each kernel inherits.
+def _claim_root(place: ClusterPlace) -> int:
+    """Lock the cluster's root; return the lock's descriptor, which each kernel inherits.
 
     No other process can lock the root while a kernel that may write to the root lives.
     """
@@ -170,11 +169,7 @@ def _claimed_root(place: ClusterPlace) -> Iterator[int]:
             f"the root of cluster {place.id} is in use by a process that is no node of it",
             hint=f"`fuser -v {place.root}` shows the process",
         )
-    try:
-        os.fchmod(fd, PRIVATE)
-        yield fd
-    finally:
-        os.close(fd)
+    return fd
 
 
 def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Popen[bytes]:
@@ -266,7 +261,9 @@ def start_cluster(
             notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
         merge_halves(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
-        root = held.enter_context(_claimed_root(place))
+        root = _claim_root(place)
+        held.callback(os.close, root)
+        os.fchmod(root, PRIVATE)
         if request.software and software != _describe(request.software):
             _renew_software(place, request.spec, request.software)
             notes.append("ssi's own programs in the root were of another version, and are renewed")
