@@ -13,6 +13,7 @@ from pathlib import Path
 from ssi.cli.output import talk
 from ssi.common.errors import UsageError
 from ssi.host.paths import IS_PACKAGE, TOP
+from ssi.host.probes import try_command
 
 PASSED_ON = ("HOME", "XDG_CACHE_HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME")
 """These variables locate the cluster. A tmux window inherits the tmux server's environment."""
@@ -87,8 +88,4 @@ def _open_xterm(cluster: int, node: int) -> str | None:
 def _open_tmux(cluster: int, node: int) -> str | None:
     passed = [f"-e{name}={os.environ[name]}" for name in PASSED_ON if name in os.environ]
     argv = ["tmux", "new-window", "-d", "-n", f"node{node}", *passed, *console_argv(cluster, node)]
-    try:
-        done = subprocess.run(argv, check=False, capture_output=True, text=True, timeout=10)
-    except (OSError, subprocess.TimeoutExpired) as error:
-        return str(error)
-    return done.stderr.strip() or "tmux failed" if done.returncode else None
+    return try_command(*argv)
