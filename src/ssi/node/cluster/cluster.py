@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import time
 from collections import deque
@@ -25,7 +24,7 @@ from ssi.node.cluster.members import Members, retry
 from ssi.node.cluster.quorum import CorosyncError
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.replica import Do, GroupMessage, Replica, Snapshot, parse_message
-from ssi.node.cluster.state.state import MACHINE, State
+from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState, View
 
 logger = logging.getLogger(__name__)
@@ -38,13 +37,13 @@ AGAIN_S = 1.0
 OnChange = Callable[[State, State], None]
 
 
-def _read_saved() -> Snapshot[State] | None:
+def _read_saved() -> Snapshot | None:
     """Return the state that the previous ssid saved, None if there is none."""
     try:
-        return Snapshot.load(MACHINE, json.loads(SAVED.read_text()))
+        return wire.load(Snapshot, wire.decode(SAVED.read_bytes()))
     except FileNotFoundError:
         return None
-    except (ValueError, ProtocolError):
+    except ProtocolError:
         logger.exception("%s", SAVED)
         return None
 
@@ -61,9 +60,9 @@ class Cluster:
         self._members = members
         self._host = host
         self._said: Membership | None = None
-        self._replica: Replica[State] = Replica(node, MACHINE, _read_saved())
+        self._replica = Replica(node, _read_saved())
         self._notified = State()
-        self._knew: Snapshot[State] | None = None
+        self._knew: Snapshot | None = None
         self._run = time.time_ns()
         """Higher than any earlier run: members recognise late operations of earlier runs as old."""
         self._number = 0
@@ -223,7 +222,7 @@ class Cluster:
 
     # -- operations ------------------------------------------------------------------------------
 
-    def _settle(self, known: Snapshot[State]) -> None:
+    def _settle(self, known: Snapshot) -> None:
         """Stop repeating this node's operations that have been applied."""
         run, last = known.marks.get(self.node, (-1, 0))
         if run != self._run:

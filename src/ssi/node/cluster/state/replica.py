@@ -21,18 +21,16 @@ nodes have seen can no longer be lost while one of these nodes lives.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
-from collections.abc import Callable, Mapping
-from typing import Annotated, Generic, TypeVar
+from collections.abc import Mapping
+from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
 from ssi.common.tagged import Tagged
-from ssi.common.wire import Message, Natural
-from ssi.node.cluster.state.operation import Positive
-
-S = TypeVar("S")
+from ssi.common.wire import Message, Natural, Record
+from ssi.node.cluster.state.operation import Positive, load_operation
+from ssi.node.cluster.state.state import State
 
 
 class GroupMessage(Tagged):
@@ -94,56 +92,33 @@ def parse_message(data: bytes) -> GroupMessage:
     return wire.load(_KINDS[wire.get_word(message, "is", _KINDS)], message)
 
 
-@dataclasses.dataclass(frozen=True)
-class Machine(Generic[S]):
-    """A state machine: the state's type in a message, the first state, and the operations.
-
-    `apply(state, operation)` must depend on nothing else, and raises ProtocolError for an invalid
-    operation.
-    """
-
-    kind: type[S]
-    begin: S
-    apply: Callable[[S, Message], S]
-
-
-@dataclasses.dataclass(frozen=True)
-class Snapshot(Generic[S]):
+class Snapshot(Record):
     """A state, its count of operations, and run and number of each sender's last operation.
 
     A later run of a sender has a higher number than an earlier one.
     """
 
-    state: S
-    index: int
-    marks: Mapping[int, tuple[int, int]]
+    state: State
+    index: Natural
+    marks: Mapping[NodeNumber, tuple[Natural, Natural]]
 
-    @classmethod
-    def load(cls, machine: Machine[S], message: Message) -> Snapshot[S]:
-        """Read a snapshot from a message, or raise ProtocolError."""
-        return cls(
-            wire.get(message, "state", machine.kind), wire.get(message, "index", Natural),
-            wire.get(message, "marks", Mapping[NodeNumber, tuple[Natural, ...]]),
-        )  # fmt: skip
-
-    def apply(self, machine: Machine[S], sender: int, message: Do) -> Snapshot[S]:
+    def apply(self, sender: int, message: Do) -> Snapshot:
         """Return the snapshot after an operation; a repeated operation changes nothing."""
         mark = message.run, message.number
         if mark <= self.marks.get(sender, (-1, 0)):
             return self
-        state = machine.apply(self.state, message.operation)
+        state = self.state.apply(load_operation(message.operation))
         return Snapshot(state, self.index + 1, {**self.marks, sender: mark})
 
 
-class Replica(Generic[S]):
-    """One member's copy of a state."""
+class Replica:
+    """One member's copy of the state."""
 
-    def __init__(self, me: int, machine: Machine[S], saved: Snapshot[S] | None = None) -> None:
+    def __init__(self, me: int, saved: Snapshot | None = None) -> None:
         self._me = me
-        self._machine = machine
         self._saved = saved
         """The state that was known before; the fallback if all other members have forgotten too."""
-        self.known: Snapshot[S] | None = None
+        self.known: Snapshot | None = None
         """The present state; None while the state is not known."""
         self.seen: dict[int, int] = {}
         """How far each member that knows the state has come, by the member's own report."""
@@ -245,16 +220,16 @@ class Replica(Generic[S]):
     def _on_answer(self, answer: Answer) -> list[GroupMessage]:
         if self.known:
             return []
-        known = Snapshot.load(self._machine, answer.known)
+        known = wire.load(Snapshot, answer.known)
         for node, index in answer.seen.items():
             if node in self._members and node not in self.seen and node not in self._askers:
                 self.seen[node] = index
         return self._know(known)
 
-    def _know(self, known: Snapshot[S]) -> list[GroupMessage]:
+    def _know(self, known: Snapshot) -> list[GroupMessage]:
         for sender, operation in self._since:
             with contextlib.suppress(ProtocolError):  # the other members have refused it too
-                known = known.apply(self._machine, sender, operation)
+                known = known.apply(sender, operation)
         self.known, self._since = known, []
         return [Seen(known.index)]
 
@@ -281,7 +256,7 @@ class Replica(Generic[S]):
         self._begun = True
         if sender != self._me or self.known:
             return []
-        messages = self._know(self._saved or Snapshot(self._machine.begin, 0, {}))
+        messages = self._know(self._saved or Snapshot(State(), 0, {}))
         askers = {n: asked for n, asked in self._askers.items() if n != self._me}
         return [*(self._answer(n, asked) for n, asked in askers.items()), *messages]
 
@@ -291,5 +266,5 @@ class Replica(Generic[S]):
         if self.known is None:
             self._since.append((sender, message))
             return []
-        self.known = self.known.apply(self._machine, sender, message)
+        self.known = self.known.apply(sender, message)
         return [Seen(self.known.index)]

@@ -13,9 +13,8 @@ from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.listeners import Listeners
 from ssi.node.cluster.state.mirror import Mirror
 from ssi.node.cluster.state.objects import Objects
-from ssi.node.cluster.state.operation import Operation, load_operation
+from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.registers import Registers
-from ssi.node.cluster.state.replica import Machine
 from ssi.node.cluster.state.services import Services
 from ssi.node.cluster.state.timeline import Timeline
 from ssi.node.cluster.state.view import View
@@ -44,6 +43,3 @@ class State(Record):
         elif isinstance(changed, Keepalive):
             parts["timeline"] = self.timeline.follow_keepalive(self.keepalive, changed, self.view)
         return dataclasses.replace(self, **parts)
-
-
-MACHINE = Machine(State, State(), lambda state, message: state.apply(load_operation(message)))

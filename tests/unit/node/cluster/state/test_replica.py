@@ -11,35 +11,31 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Message, Natural, decode, encode, get_int
-from ssi.node.cluster.state.replica import (
-    Do,
-    GroupMessage,
-    Machine,
-    Replica,
-    Snapshot,
-    parse_message,
-)
+from ssi.common.wire import Message, decode, encode
+from ssi.node.cluster.state.replica import Do, GroupMessage, Replica, Snapshot, parse_message
+from ssi.node.cluster.state.timeline import RecordMove
 
-Record = tuple[int, ...]
 MOST = 5
 
 
-def _apply(state: Record, operation: Message) -> Record:
-    return (*state, get_int(operation, "number", 0, 10**6))
+def make_operation(number: int) -> Message:
+    """Return an operation that leaves its number in the timeline."""
+    return RecordMove(number, "a process", 1, 2, 0.0).dump()
 
 
-MACHINE: Machine[Record] = Machine(tuple[Natural, ...], (), _apply)
+def list_done(snapshot: Snapshot) -> list[int]:
+    """Return the numbers of the operations that have been applied, in their order."""
+    return [event.pid for event in snapshot.state.timeline.events]
 
 
 @dataclasses.dataclass
 class Node:
     """A running node; its daemon may be down, but the daemon's saved state remains."""
 
-    replica: Replica[Record] | None = None
+    replica: Replica | None = None
     voter: bool = False
-    saved: Snapshot[Record] | None = None
-    knew: Snapshot[Record] | None = None
+    saved: Snapshot | None = None
+    knew: Snapshot | None = None
     runs: int = 0
     run: int = 0
     operations: int = 0
@@ -58,7 +54,7 @@ class Cluster(RuleBasedStateMachine):
         self.runs = 0
 
     @property
-    def group(self) -> dict[int, Replica[Record]]:
+    def group(self) -> dict[int, Replica]:
         return {n: node.replica for n, node in self.nodes.items() if node.replica}
 
     def send(self, node: int, messages: list[GroupMessage]) -> None:
@@ -103,7 +99,7 @@ class Cluster(RuleBasedStateMachine):
         node.operations = 0
         node.knew = None
         node.sent, node.outstanding = [], {}
-        node.replica = Replica(n, MACHINE, node.saved)
+        node.replica = Replica(n, node.saved)
         self.change(joined=frozenset({n}))
 
     @precondition(lambda self: len(self.nodes) < MOST)
@@ -170,7 +166,7 @@ class Cluster(RuleBasedStateMachine):
         self.numbers += 1
         node = self.nodes[n]
         node.operations += 1
-        message = encode(Do(node.run, node.operations, {"number": self.numbers}))
+        message = encode(Do(node.run, node.operations, make_operation(self.numbers)))
         node.outstanding[node.operations] = message
         node.sent.append(message)
 
@@ -203,7 +199,7 @@ class Cluster(RuleBasedStateMachine):
             run, done = replica.known.marks.get(n, (-1, 0))
             for number in [k for k in node.outstanding if run == node.run and k <= done]:
                 operation = decode(node.outstanding.pop(number))["operation"]
-                self.acknowledged.append(operation["number"])
+                self.acknowledged.append(operation["pid"])
 
     @precondition(lambda self: any(node.voter for node in self.nodes.values()))
     @rule()
@@ -227,12 +223,12 @@ class Cluster(RuleBasedStateMachine):
     def nothing_is_done_twice_and_nothing_is_lost(self) -> None:
         for replica in self.group.values():
             if replica.known:
-                done = replica.known.state
+                done = list_done(replica.known)
                 assert len(set(done)) == len(done)
                 assert set(self.acknowledged) <= set(done)
                 # Not even an unacknowledged operation is lost while a node lives that has saved it.
                 for node in self.nodes.values():
-                    assert node.saved is None or set(node.saved.state) <= set(done)
+                    assert node.saved is None or set(list_done(node.saved)) <= set(done)
 
 
 TestReplica = Cluster.TestCase
@@ -260,7 +256,7 @@ def test_the_member_with_the_highest_index_begins(last: int) -> None:
     assert not cluster.group[first].known
     cluster.start_daemon(last)
     cluster.deliver_all()
-    assert [r.known and r.known.state for r in cluster.group.values()] == [(1,), (1,)]
+    assert [r.known and list_done(r.known) for r in cluster.group.values()] == [[1], [1]]
 
 
 def test_a_joiner_skips_an_invalid_operation_as_the_others_do() -> None:
@@ -272,13 +268,13 @@ def test_a_joiner_skips_an_invalid_operation_as_the_others_do() -> None:
     cluster.start_daemon(2)
     cluster.deliver_from(2)
     # Node 1 has made its answer; both operations overtake the answer.
-    invalid, valid = Do(1, 1, {"number": "x"}), Do(1, 2, {"number": 7})
+    invalid, valid = Do(1, 1, make_operation(-1)), Do(1, 2, make_operation(7))
     with pytest.raises(ProtocolError):
         cluster.group[1].deliver(1, invalid)
     for n, message in (2, invalid), (2, valid), (1, valid):
         cluster.group[n].deliver(1, message)
     cluster.deliver_all()
-    assert [r.known and r.known.state for r in cluster.group.values()] == [(7,), (7,)]
+    assert [r.known and list_done(r.known) for r in cluster.group.values()] == [[7], [7]]
 
 
 @pytest.mark.parametrize(
