@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable
 
 from ssi.common.errors import SsiError, UsageError
-from ssi.node.cluster.state.keepalive import Keepalive
+from ssi.node.cluster.state.keepalive import Clear, Keepalive, Limit
 from ssi.node.cluster.state.program import Program
 from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
 from ssi.node.cluster.state.view import View
@@ -142,9 +142,10 @@ async def _change(registry: Registry, action: str, options: argparse.Namespace) 
             most = parse_count(options.z)
             if not 1 <= most <= MAX_SLOTS:
                 raise UsageError(f"there may be 1 to {MAX_SLOTS} slots, not {most}")
-            await registry.limit(most)
+            await registry.commit(Limit(most))
         case "x":
-            await registry.clear(await _find(registry, options, "D", "P", "S"), kill=options.k)
+            numbers = await _find(registry, options, "D", "P", "S")
+            await registry.commit(Clear(frozenset(numbers), options.k))
         case _:
             numbers = await _find(registry, options, "d", "p", "s", "g")
             await registry.drop(numbers, kill=options.k)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.errors import SsiError, TimedOut
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.keepalive import Clear, Drop, Keepalive, Limit, Register, SetMode
+from ssi.node.cluster.state.keepalive import Drop, Keepalive, Register, SetMode
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.program import Program
 from ssi.node.cluster.state.slots import ENDS, Mode, Slot, SlotState
@@ -44,7 +44,7 @@ class Registry:
                 f"{len(now.slots)} of {now.most} slots are taken",
                 hint="`spawndaemon -z` sets how many there are, `spawndaemon -d` frees some",
             )
-        await self._commit(Register(programs, slots))
+        await self.commit(Register(programs, slots))
         names = {program.name for program in programs}
         if found := [slot.number for slot in self.now.slots if slot.program in names]:
             # The user's next command finds the program running, if a node can run the program.
@@ -54,25 +54,17 @@ class Registry:
 
     async def drop(self, numbers: Collection[int], *, kill: bool) -> None:
         """Deregister slots; with `kill`, wait until their programs have ended."""
-        await self._commit(Drop(frozenset(numbers), kill))
+        await self.commit(Drop(frozenset(numbers), kill))
         await self._wait_ended(lambda slot: slot.number in numbers and kill)
-
-    async def clear(self, numbers: Collection[int], *, kill: bool) -> None:
-        """Clear the slots' errors and start their programs; `kill` restarts running programs."""
-        await self._commit(Clear(frozenset(numbers), kill))
 
     async def set_mode(self, mode: Mode, *, kill: bool = False) -> None:
         """Start or stop keepalive; with `kill` all programs have ended when this returns."""
-        await self.wait_read()
-        await self._commit(SetMode(mode, kill))
+        await self.commit(SetMode(mode, kill))
         await self._wait_ended(lambda slot: kill and slot.state in ENDS)
 
-    async def limit(self, most: int) -> None:
-        """Limit the number of slots to `most`."""
+    async def commit(self, operation: Operation[Keepalive]) -> None:
+        """Apply an operation to the registrations; return when the result is in the root's file."""
         await self.wait_read()
-        await self._commit(Limit(most))
-
-    async def _commit(self, operation: Operation[Keepalive]) -> None:
         state = await self._cluster.commit(operation, timeout_s=TIMEOUT_S)
         revision = state.keepalive.revision
         await self._wait_for(
