@@ -5,14 +5,13 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import signal
 import time
 
 from ssi.common.errors import SsiError
 from ssi.common.hostmessages import Going, PhaseReached, Trouble
 from ssi.node.base.hostline import HostLine
-from ssi.node.base.processes import find_process, list_exiting, list_userland
+from ssi.node.base.processes import find_process, kill, list_exiting, list_userland
 from ssi.node.base.smallfiles import read_record
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster import dlm
@@ -38,14 +37,13 @@ PAGES_S = 8.0
 
 def _signal(pids: list[int], number: int) -> None:
     for pid in pids:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, number)
+        kill(pid, number)
 
 
 def _kill_porter() -> bool:
     """Kill the porter, if there is one: the porter runs from the root. Its children die too."""
-    pid = find_process(program.PROGRAM.name)
-    _signal([pid] if pid else [], signal.SIGKILL)
+    if pid := find_process(program.PROGRAM.name):
+        kill(pid)
     return bool(pid)
 
 
@@ -117,7 +115,7 @@ async def leave(host: HostLine, how: str, disk: root.Disk, listener: Listener) -
         return False
     await disk.close()
     if pid := find_process("dlm_controld"):
-        _signal([pid], signal.SIGTERM)
+        kill(pid, signal.SIGTERM)
         await wait_until(lambda: not find_process("dlm_controld"), timeout_s=STEP_S)
     if find_process("corosync"):
         with contextlib.suppress(SsiError):

@@ -31,19 +31,11 @@ async def watch(host: HostLine) -> None:
         events.setblocking(False)
         # GFS2 may have withdrawn before this ssid started.
         while not _has_withdrawn():
-            await _wait_offline(events)
+            event = b""
+            with contextlib.suppress(OSError):  # the socket's buffer has overflowed
+                while not event.startswith(OFFLINE):
+                    event = await asyncio.get_running_loop().sock_recv(events, 8192)
     give_up(host, WHY)
-
-
-async def _wait_offline(events: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    while True:
-        try:
-            event = await loop.sock_recv(events, 8192)
-        except OSError:  # the socket's buffer has overflowed
-            return
-        if event.startswith(OFFLINE):
-            return
 
 
 def _has_withdrawn() -> bool:
