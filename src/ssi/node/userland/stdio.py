@@ -169,5 +169,8 @@ def make_terminal(rows: int, columns: int, *, chunk: int = CHUNK) -> Streams:
 
 def resize_console(name: str, size: ConsoleSize) -> None:
     """Give /dev/NAME the size of its window on the host; its foreground group gets SIGWINCH."""
-    with closing_fd(os.open(f"/dev/{name}", os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)) as fd:
+    with (
+        contextlib.suppress(OSError, termios.error),  # the console is missing, or has been hung up
+        closing_fd(os.open(f"/dev/{name}", os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)) as fd,
+    ):
         termios.tcsetwinsize(fd, (size.rows, size.columns))

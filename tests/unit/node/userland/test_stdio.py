@@ -5,9 +5,14 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import os
 import termios
+from pathlib import Path
 
-from ssi.node.userland.stdio import make_pipes, make_terminal
+import pytest
+
+from ssi.common.hostmessages import ConsoleSize
+from ssi.node.userland.stdio import make_pipes, make_terminal, resize_console
 
 
 def test_a_terminal_takes_a_new_size() -> None:
@@ -27,3 +32,9 @@ def test_a_terminal_may_refuse_a_size() -> None:
     with contextlib.closing(make_pipes()) as streams:
         dataclasses.replace(streams, terminal=streams.theirs[0]).resize(50, 132)
         streams.close_theirs()
+
+
+@pytest.mark.parametrize("name", ["missing", "no-terminal"])
+def test_the_console_may_refuse_a_size(name: str, tmp_path: Path) -> None:
+    (tmp_path / "no-terminal").touch()
+    resize_console(os.path.relpath(tmp_path / name, "/dev"), ConsoleSize(50, 132))
