@@ -31,12 +31,6 @@ class Stream(Side, Generic[A]):
         # An answer that no task awaits is not an error.
         self._answer.add_done_callback(lambda done: done.cancelled() or done.exception())
 
-    def finish(self) -> None:
-        """Say that no more parts follow."""
-        if self._sends:
-            self._sends = False
-            self._outlet.post(render("finish", id=self.number))
-
     async def answer(self) -> A:
         """Return the answer; raise the peer's SsiError, or NodeLost if no answer will come."""
         answer: A = wire.get(await asyncio.shield(self._answer), "payload", self._answer_type)

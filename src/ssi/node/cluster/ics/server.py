@@ -58,7 +58,7 @@ class Server:
 
     def on_message(self, message: Message, size: int) -> None:
         """Take a message from the node, or raise ProtocolError."""
-        kind = wire.get_word(message, "is", ("call", "part", "finish", "credit", "cancel"))
+        kind = wire.get_word(message, "is", ("call", "part", "credit", "cancel"))
         number = wire.get_int(message, "id", 1, MAX_ID)
         if kind == "call":
             self._begin(number, message)
@@ -68,8 +68,6 @@ class Server:
             return  # the call's handler ended while this message was under way
         elif kind == "part":
             self._running[number].on_part(message, size)
-        elif kind == "finish":
-            self._running[number].end_receiving()
         elif kind == "credit":
             self._running[number].on_credit(message)
         elif number in self._uncancelled:

@@ -44,9 +44,9 @@ def request(kind, fields=None):
 
 
 async def echo(call: Call) -> Message:
-    """Send each part back; answer how many there were."""
+    """Send each part back, up to an empty part; answer how many there were."""
     count = 0
-    while (part := await call.receive(Message)) is not None:
+    while part := await call.receive(Message):
         await call.send(part)
         count += 1
     return {"from": call.node, "count": count, **call.payload}
@@ -132,7 +132,7 @@ def test_parts_go_both_ways_however_many(asked: int) -> None:
                     back = group.create_task(receive_all(stream))
                     for part in parts:
                         await stream.send(part)
-                    stream.finish()
+                    await stream.send({})
                 assert back.result() == parts
                 assert await stream.answer() == {"from": 1, "count": len(parts), "k": "v"}
 
@@ -418,13 +418,12 @@ WRONG_TALK: list[tuple[list[dict[str, object]], str]] = [
     ([{**CALL, "payload": []}], "'payload'"),
     ([{**CALL, "alone": 1}], "'alone'"),
     ([{**CALL, "alone": True, "name": "hang"}, PART], "behind the last"),
-    ([{**CALL, "name": "hang"}, {"is": "finish", "id": 1}, PART], "behind the last"),
     (
         [{**CALL, "name": "hang"}, *([{**PART, "payload": {"x": "x" * 65_000}}] * 3)],
         "than there was",
     ),
     ([{**CALL, "name": "hang"}, {"is": "credit", "id": 1, "bytes": 1}], "than was sent"),
-    ([{"is": "finish", "id": 0}], "'id'"),
+    ([{"is": "cancel", "id": 0}], "'id'"),
     ([{**CALL, "id": n, "name": "hang"} for n in range(1, MAX_CALLS + 2)], "calls at once"),
 ]
 
