@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import collections
 from typing import Protocol, TypeVar
 
 from ssi.common import wire
-from ssi.common.changes import Credit
+from ssi.common.changes import Changes, Credit
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import MAX_LINE, Message
 
@@ -50,7 +49,7 @@ class Side:
         self._parts: collections.deque[tuple[Message, int]] = collections.deque()
         self._free = WINDOW
         self._receives = True
-        self._more = asyncio.Event()
+        self._changes = Changes()
 
     async def send(self, payload: object) -> None:
         """Send a part; waits while the peer is busy. A part after the answer is discarded."""
@@ -83,20 +82,18 @@ class Side:
         if self._free < 0:
             raise ProtocolError("more parts than there was credit for")
         self._parts.append((payload, size))
-        self._more.set()
+        self._changes.notify()
 
     def end_receiving(self) -> None:
         """No more parts will come."""
         self._receives = False
-        self._more.set()
+        self._changes.notify()
 
     async def receive(self, kind: type[T]) -> T | None:
         """Return the peer's next part as the data class `kind`, None behind the last."""
-        while not self._parts:
-            if not self._receives:
-                return None
-            self._more.clear()
-            await self._more.wait()
+        await self._changes.wait_for(lambda: bool(self._parts) or not self._receives)
+        if not self._parts:
+            return None
         payload, size = self._parts.popleft()
         self._free += size
         if self._receives:
