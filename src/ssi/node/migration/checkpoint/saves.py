@@ -83,7 +83,7 @@ class ListSaveObstacles(ListObstacles, kind="save-obstacles"):
 
 
 class Save(Request[None], kind="save"):
-    """Dump a process. The parts, in turn: Size, the landing's Address, Sent, and End."""
+    """Dump a process. The parts, in turn: Size, the landing's Address, and End."""
 
     pid: Pid
     caller: Caller
@@ -92,10 +92,6 @@ class Save(Request[None], kind="save"):
 
 class Size(Record):
     pages: Natural
-
-
-class Sent(Record):
-    """The images are complete."""
 
 
 class End(Record):
@@ -179,8 +175,6 @@ class Saves:
             connection = await place.accept()
         with connection:
             await transfer.alone(connection, transfer.receive_all, directory)
-        if await stream.receive(Sent) is None:
-            raise ProtocolError("the images are incomplete")
 
     # -- on the node of the process --------------------------------------------------------------
 
@@ -214,7 +208,6 @@ class Saves:
                     dump.decide(STAYS)
                 write_bytes(dump.directory / _ABOUT, wire.encode(about))
                 await transfer.alone(connection, transfer.send_images, dump.directory)
-                await call.send(Sent())
                 # Wait until the file is written.
                 async with asyncio.timeout(ANSWER_S):
                     end = await call.receive(End)
