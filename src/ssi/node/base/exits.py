@@ -28,7 +28,7 @@ async def wait_status(pid: int) -> int:
     except ProcessLookupError:
         return 0
     with closing_fd(fd):
-        await _wait_for(fd, select.EPOLLIN)
+        await wait_readable(fd)
         # X: the parent is reaping the process, and the pidfd does not have the status yet.
         status = read_zombie(pid, states="ZX")
         return _read_info(fd) if status is None else status
@@ -40,14 +40,8 @@ async def wait_reaped(pid: int) -> None:
         fd = os.pidfd_open(pid)
     except ProcessLookupError:
         return
-    with closing_fd(fd):
-        await _wait_for(fd, 0)
-
-
-async def _wait_for(fd: int, events: int) -> None:
-    """Wait for one of these events, or EPOLLHUP."""
-    with select.epoll() as epoll:
-        epoll.register(fd, events)
+    with closing_fd(fd), select.epoll() as epoll:
+        epoll.register(fd, 0)  # only EPOLLHUP
         await wait_readable(epoll.fileno())
 
 
