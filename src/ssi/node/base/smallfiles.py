@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 from collections.abc import Callable, Iterator
 
 PARTIAL = ".partial"
@@ -26,6 +27,13 @@ def closing_fd(fd: int) -> Iterator[int]:
         yield fd
     finally:
         os.close(fd)
+
+
+def is_readable(fd: int) -> bool:
+    """Return whether a read would not wait: for a pidfd, whether the process has ended."""
+    poller = select.poll()  # select would refuse descriptors above 1023
+    poller.register(fd, select.POLLIN)
+    return bool(poller.poll(0))
 
 
 @contextlib.contextmanager

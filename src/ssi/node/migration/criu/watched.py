@@ -7,11 +7,11 @@ import asyncio
 import contextlib
 import enum
 import os
-import select
 import signal
 from collections.abc import Awaitable, Callable, Collection
 
 from ssi.node.base.processes import count_ran_s, find_start, is_ending, read_stat, start_of
+from ssi.node.base.smallfiles import is_readable
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.process.device import get_descriptor
 from ssi.node.process.waking import PROGRAM
@@ -67,7 +67,7 @@ class Watched:
 
     def check(self) -> None:
         """Raise CriuKilled if the process has ended, even this very moment."""
-        if self._fd < 0 or select.select([self._fd], [], [], 0)[0]:
+        if self._fd < 0 or is_readable(self._fd):
             raise CriuKilled
 
     def take(self, fd: int) -> int:

@@ -11,7 +11,6 @@ import contextlib
 import enum
 import mmap
 import os
-import select
 import socket
 import struct
 import time
@@ -21,6 +20,7 @@ from typing import BinaryIO
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Record
 from ssi.node.base.libc import syscall
+from ssi.node.base.smallfiles import is_readable
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields
 
 _HEAD = struct.Struct("=IIQQ")
@@ -98,9 +98,7 @@ class _Memory:
 
     def make_room(self, connection: socket.socket, size: int) -> None:
         """Allocate up to `size` bytes, until data arrives on the connection."""
-        ready = select.poll()
-        ready.register(connection, select.POLLIN)
-        while self._made < size and not ready.poll(0):
+        while self._made < size and not is_readable(connection.fileno()):
             os.posix_fallocate(self._pages.fileno(), self._made, STEP)
             self._made += STEP
 

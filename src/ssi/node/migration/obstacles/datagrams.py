@@ -12,12 +12,12 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import select
 import socket
 import sys
 import termios
 from collections.abc import Iterator
 
+from ssi.node.base.smallfiles import is_readable
 from ssi.node.migration.obstacles.sockets import ask_unix
 from ssi.node.process.descriptors import list_open
 from ssi.node.process.device import duplicated_socket
@@ -47,9 +47,7 @@ def find_obstacles(pid: int) -> Iterator[str]:
 
 def _is_readable(pid: int, fd: int) -> bool:
     with duplicated_socket(pid, fd) as receiver:
-        poller = select.poll()
-        poller.register(receiver, select.POLLIN)
-        return bool(poller.poll(0))
+        return is_readable(receiver.fileno())
 
 
 def _read_charge(sender: socket.socket) -> int:

@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -129,3 +131,21 @@ def test_what_a_process_has_used() -> None:
         assert spent(process.pid) > 0
         process.communicate(b"\n")
     assert spent(process.pid, 0) == 0
+
+
+def test_a_process_is_checked_among_many_descriptors(sleeper: subprocess.Popen[bytes]) -> None:
+    async def run() -> None:
+        with contextlib.ExitStack() as stack:
+            limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+            stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limits[1], limits[1]))
+            for _ in range(1024):  # select takes no higher descriptor
+                stack.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+            process = stack.enter_context(contextlib.closing(Watched(sleeper.pid)))
+            process.check()
+            sleeper.kill()
+            sleeper.wait()
+            with pytest.raises(watched.CriuKilled):
+                process.check()
+
+    play(run())
