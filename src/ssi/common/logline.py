@@ -9,7 +9,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 HOST = 0
 """In place of a node's number."""
@@ -26,7 +26,7 @@ _LINE = re.compile(
 )
 
 
-class LogLine(Record):
+class LogLine(Value):
     """A log message with its time, node, source and view number (0 before the first view)."""
 
     time_us: int

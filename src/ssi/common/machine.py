@@ -11,12 +11,12 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Natural, Record
+from ssi.common.wire import Natural, Value
 
 FILE = Path("/etc/ssi/machine.json")
 
 
-class SharedDisk(Record):
+class SharedDisk(Value):
     """The partitions of the shared disk, by names that are the same on all machines."""
 
     sbd: str
@@ -46,7 +46,7 @@ class Charter:
         return f"{self.address_of(node)}/{self.network.partition('/')[2]}"
 
 
-class Outside(Record):
+class Outside(Value):
     """The interface of the users' side. Without an address, the machine asks by DHCP."""
 
     mac: str

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 LISTEN_S = 0.5
 """How long a witness listens for one report, which is all the silence that a report proves."""
@@ -12,7 +12,7 @@ STEP_S = 1.5
 """The most that one report counts. A longer gap means that the witness or the host stood still."""
 
 
-class Silence(Record):
+class Silence(Value):
     """How long one node, the witness, has missed another."""
 
     at_s: float

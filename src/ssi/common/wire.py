@@ -55,18 +55,14 @@ Errno = Annotated[int, range(4096)]
 
 
 @dataclass_transform(frozen_default=True)
-class Record:
-    """The base of messages and other values: a data class that only mypy keeps frozen.
+class Value:
+    """Each subclass is a data class, which only mypy keeps frozen.
 
     A subclass gets no generated method but __init__, because ssid loads hundreds at its start.
     """
 
-    KIND: ClassVar[str]
-    """The message's name on the wire, if it has one."""
-
-    def __init_subclass__(cls, *, kind: str = "") -> None:
+    def __init_subclass__(cls) -> None:
         super().__init_subclass__()
-        cls.KIND = kind
         dataclasses.dataclass(repr=False, eq=False)(cls)
 
     def __eq__(self, other: object) -> bool:
@@ -77,6 +73,17 @@ class Record:
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({vars(self)})"
+
+
+class Record(Value):
+    """The base of messages and their parts: values whose fields `load` can read."""
+
+    KIND: ClassVar[str]
+    """The message's name on the wire, if it has one."""
+
+    def __init_subclass__(cls, *, kind: str = "") -> None:
+        super().__init_subclass__()
+        cls.KIND = kind
 
 
 def encode(message: object) -> bytes:

@@ -12,7 +12,7 @@ from typing import Any
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.sizes import parse_mib, parse_number
 from ssi.common.textfile import read_text, split_lines
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 IMAGES = {"KERNEL": "kernel", "INITRD": "ramdisk", "ROOT": "root"}
 NUMBERS = {
@@ -33,7 +33,7 @@ OBSOLETE = {
 _TOKEN = re.compile(r"""#|(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|\S)+""")
 
 
-class Config(Record):
+class Config(Value):
     """The file's settings, None where unset. `notes` are for the user to read."""
 
     kernel: Path | None = None

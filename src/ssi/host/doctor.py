@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import BuildError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host import probes
 from ssi.host.build.apt import find_mirror
 from ssi.host.packages import Need, Package, read_packages
@@ -51,7 +51,7 @@ class State(enum.StrEnum):
     OPTIONAL = "optional"
 
 
-class Check(Record):
+class Check(Value):
     """One requirement, the finding, and the remedy if the requirement is not met."""
 
     name: str

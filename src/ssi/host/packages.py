@@ -9,7 +9,7 @@ import shutil
 from pathlib import Path
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 LIST = Path(__file__).with_name("packages.txt")
 
@@ -31,7 +31,7 @@ class Need(enum.Enum):
     OFFER = "offer"
 
 
-class Package(Record):
+class Package(Value):
     """A package, the file that shows its presence, and its purpose."""
 
     name: str

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ssi.common.samples import Node, Process, Usage
 from ssi.common.textfile import make_printable
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.monitor.picture import Contact, Picture
 
 
@@ -44,7 +44,7 @@ class Choice:
     tree: bool = False
 
 
-class ProcessRow(Record):
+class ProcessRow(Value):
     """A process with the texts that monitors show."""
 
     process: Process
@@ -53,7 +53,7 @@ class ProcessRow(Record):
     depth: int
 
 
-class NodeRow(Record):
+class NodeRow(Value):
     """A node with the texts that monitors show."""
 
     node: int

@@ -9,14 +9,14 @@ from typing import Annotated
 
 from ssi.common.events import Kind
 from ssi.common.samples import Process
-from ssi.common.wire import Natural, Record
+from ssi.common.wire import Natural, Value
 from ssi.monitor.picture import Contact, Picture
 
 Check = Callable[[Picture, int], object]
 """Returns whether a step is done, given the last event before the step."""
 
 
-class Step(Record):
+class Step(Value):
     """In the texts, {other} is a node that does not run the commands."""
 
     title: str
@@ -115,7 +115,7 @@ STEPS = (
 )  # fmt: skip
 
 
-class Page(Record):
+class Page(Value):
     """A step as a monitor shows it; only a step that is done has a lesson."""
 
     step: int

@@ -13,7 +13,7 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.half import STORAGE_NODES
 from ssi.common.machine import Bmc, Charter, Machine, SharedDisk, derive_key
 from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.options import Report
 from ssi.host.paths import CHARTER
 from ssi.provision import disks, grub, invitation, san, system
@@ -21,7 +21,7 @@ from ssi.provision.root import check_space, make_root
 from ssi.provision.table import Row
 
 
-class InstallOptions(Record):
+class InstallOptions(Value):
     """The administrator's choices for this machine."""
 
     interconnect: str

@@ -26,7 +26,7 @@ PORT = 753
 ANSWER_S = 30
 
 
-class Invitation(wire.Record):
+class Invitation(wire.Value):
     """The inviting node's address, the new node's number, and the key of their connection."""
 
     host: ipaddress.IPv4Interface

@@ -18,7 +18,7 @@ TABLE = Path("/etc/clustertab")
 HEAD = "# Node\tIP\tMAC\tBootProt (P: PXE, D: own disk)\tInitnode\tBootdevice\n"
 
 
-class Row(wire.Record):
+class Row(wire.Value):
     """A machine; a machine without a boot device boots over the network."""
 
     node: int

@@ -13,7 +13,7 @@ from typing import Any
 import urwid
 
 from ssi.common.errors import SsiError, UsageError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.monitor.access import Access
 from ssi.monitor.actions import Action, Verb, perform
 from ssi.monitor.listing import Choice, Order, find_absent
@@ -30,7 +30,7 @@ MAX_LINE = 1000
 CHOOSING = frozenset({"up", "down", "page up", "page down", "home", "end"})
 
 
-class _Question(Record):
+class _Question(Value):
     """A question in the last line; Tab fills in the offer."""
 
     field: urwid.Edit

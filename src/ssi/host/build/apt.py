@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.errors import BuildError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.command import Command, require_tools, run
 from ssi.host.build.options import Report
 from ssi.host.build.plan import staged
@@ -49,7 +49,7 @@ APT::Architectures:: "{architecture}";
 """
 
 
-class Source(Record):
+class Source(Value):
     """One entry of the host's lists of package sources."""
 
     uris: tuple[str, ...]
@@ -60,7 +60,7 @@ class Source(Record):
     """A key that is written out in the entry itself."""
 
 
-class Mirror(Record):
+class Mirror(Value):
     """A source of Debian's packages, with the key that verifies their signatures."""
 
     uri: str
@@ -197,7 +197,7 @@ def read_acquire_options() -> list[str]:
     return [line for line in lines if wanted.match(line)]
 
 
-class Package(Record):
+class Package(Value):
     """A version of a package that can be downloaded."""
 
     name: str

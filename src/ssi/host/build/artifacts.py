@@ -7,7 +7,7 @@ import os
 import shutil
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.command import Command, run
 from ssi.host.build.compiled import PRELOADED
 from ssi.host.build.digest import digest_file, digest_files
@@ -28,7 +28,7 @@ MADE = {
 packages into a root."""
 
 
-class Artifacts(Record):
+class Artifacts(Value):
     """The artifacts that are built already."""
 
     kernel: Path | None
@@ -38,7 +38,7 @@ class Artifacts(Record):
     """Our own files in that root, for roots that are in use."""
 
 
-class BuildStatus(Record):
+class BuildStatus(Value):
     """One artifact and, if stale, the reason."""
 
     name: str

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.errors import BuildError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.plan import full_disk
 from ssi.host.paths import cache_dir
 from ssi.host.uml.process import group_members, reap_group
@@ -69,7 +69,7 @@ def _end(process: subprocess.Popen[str]) -> None:
     process.wait()
 
 
-class Command(Record):
+class Command(Value):
     """A tool's command line and surroundings."""
 
     argv: Sequence[str | Path]

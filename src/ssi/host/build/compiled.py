@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host import paths
 from ssi.host.build import native
 from ssi.host.build.digest import list_files
@@ -48,7 +48,7 @@ ONLY_USED = ("-ffunction-sections", "-fdata-sections", "-Wl,--gc-sections")
 """A product gets only those functions of a shared source file that the product calls."""
 
 
-class Product(Record):
+class Product(Value):
     """A file of the root that is compiled from `sources`."""
 
     name: str

@@ -11,7 +11,7 @@ from pathlib import PurePath
 from typing import IO
 
 from ssi.common.errors import BuildError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 MAGIC = b"070701"
 TRAILER = "TRAILER!!!"
@@ -20,7 +20,7 @@ ALIGN = 4
 MAX_SIZE = 0xFFFFFFFF
 
 
-class Entry(Record):
+class Entry(Value):
     """A file, directory, link or device of an archive; `mode` says which. All belong to root.
 
     Times are left out, so that the same contents give the same archive.

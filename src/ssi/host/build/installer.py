@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ssi.common.errors import BuildError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.plan import full_disk
 from ssi.host.paths import is_plain
 from ssi.host.uml.links import Links
@@ -29,7 +29,7 @@ PREFIX = "ssi-install: "
 DONE = "installed"
 
 
-class Installation(Record):
+class Installation(Value):
     """The installer's input files and target disk."""
 
     kernel: Path

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 
-class BuildOptions(Record):
+class BuildOptions(Value):
     """The options of a build, with the defaults of `ssi build all`."""
 
     source: Path | None = None

@@ -65,7 +65,7 @@ print(*(path for each in sys.modules.values() if (path := getattr(each, "__file_
 """A script that imports the given modules and prints the files of all loaded modules."""
 
 
-class Manifest(wire.Record):
+class Manifest(wire.Value):
     """The root's files that go into the ramdisk."""
 
     busybox: str

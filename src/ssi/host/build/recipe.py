@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ssi.common.errors import UsageError
 from ssi.common.textfile import read_text
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.paths import IMAGE
 
 DEFAULT = IMAGE / "rootfs/debian"
@@ -17,7 +17,7 @@ DEFAULT = IMAGE / "rootfs/debian"
 LISTS = ("stable", "cluster", "comfort", "leave_out", "keep", "least")
 
 
-class Recipe(Record):
+class Recipe(Value):
     """A recipe's directory and the settings of its recipe.toml."""
 
     directory: Path

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError, UsageError
 from ssi.common.textfile import read_text, split_lines
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.apt import Apt, Package, find_mirror, unpack_deb
 from ssi.host.build.command import Command, require_tools, run
 from ssi.host.build.digest import digest_file, digest_files, digest_text, digest_tree_state
@@ -25,7 +25,7 @@ FUZZ = 1
 """With more fuzz, patch puts hunks into wrong functions of a new series."""
 
 
-class Series(Record):
+class Series(Value):
     """Which series of Linux are wanted, and where they are looked for."""
 
     oldest: tuple[int, ...]

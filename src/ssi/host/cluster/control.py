@@ -17,7 +17,7 @@ from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher
-from ssi.common.wire import Message, Record
+from ssi.common.wire import Message, Value
 from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import (
@@ -48,7 +48,7 @@ LEAVE_S = 20.0
 POLL_S = 2.0
 
 
-class _Client(Record):
+class _Client(Value):
     """A client that waits for an answer."""
 
     notify: Callable[[str], None]

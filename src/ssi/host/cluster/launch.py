@@ -15,7 +15,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.common.logfile import older
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build.installer import Installation, install
 from ssi.host.cluster.client import OnEvent, ask
 from ssi.host.cluster.halves import merge_halves, split_root
@@ -39,7 +39,7 @@ GFS2_SUPERBLOCK = 64 * 1024
 GFS2_MAGIC = b"\x01\x16\x19\x70"
 
 
-class StartRequest(Record):
+class StartRequest(Value):
     """The options of `ssi start`."""
 
     nodes: tuple[int, ...]

@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.launch import locked
 from ssi.host.cluster.requests import Status
@@ -28,7 +28,7 @@ ANSWERS_WITHIN_S = 5.0
 GUARD = "ssi.host.cluster.guard"
 
 
-class Removed(Record):
+class Removed(Value):
     """A leftover that was removed."""
 
     cluster: int

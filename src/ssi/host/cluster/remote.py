@@ -18,7 +18,7 @@ from typing import Any
 from ssi.common import packets, wire
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.packets import Kind, Packet, Used
-from ssi.common.wire import Message, Record
+from ssi.common.wire import Message, Value
 from ssi.host.cluster.client import explain_missing
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.terminal import raw_terminal
@@ -33,7 +33,7 @@ BACKGROUND_S = 0.3
 """The interval at which a background client checks for its return to the foreground."""
 
 
-class Manner(Record):
+class Manner(Value):
     """How a command is run."""
 
     ramdisk: bool = False

@@ -14,14 +14,14 @@ from typing import Any
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.paths import make_own, runtime_dir, state_dir
 
 FIRST_ID = 10001
 LAST_ID = 19999
 
 
-class ClusterSpec(Record):
+class ClusterSpec(Value):
     """A cluster's start options, kept as long as its state directory exists."""
 
     id: int

@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from ssi.common import totem
 from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.silence import Silence
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.uml.activity import Activity, Doing
 
 CUT_OFF = "the network came apart, and another side goes on"
 
 
-class Decision(Record):
+class Decision(Value):
     """The host gives a node up."""
 
     node: int

@@ -29,7 +29,7 @@ class LinkFault(wire.Record):
     jitter_us: Annotated[int, range(LONGEST_DELAY_US + 1)] = 0
 
 
-class Faults(wire.Record):
+class Faults(wire.Value):
     """All faults of a network; without arguments: none.
 
     Frames pass only inside one of `groups`; the unlisted nodes form one more group.

@@ -10,7 +10,7 @@ from typing import Self
 from ssi.common.addresses import is_ipv6
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 LOOPBACK = "127.0.0.1"
 TCP, UDP = "tcp", "udp"
@@ -19,7 +19,7 @@ CLUSTER = 0
 """Stands for the cluster address in place of a node number."""
 
 
-class Published(Record):
+class Published(Value):
     """A port of the host that is forwarded to a port of a node, or of the cluster's address."""
 
     address: str

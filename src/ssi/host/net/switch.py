@@ -17,7 +17,7 @@ from typing import Self
 from ssi.common.addresses import pack
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.build import native
 from ssi.host.net.faults import Faults
 
@@ -50,7 +50,7 @@ class PortKind(enum.IntEnum):
     CLUSTER = 2
 
 
-class Port(Record):
+class Port(Value):
     """A port of the switch."""
 
     kind: PortKind
@@ -58,7 +58,7 @@ class Port(Record):
     """Of CLUSTER: which of the cluster's uplinks, 0 being that of its first address."""
 
 
-class PortStats(Record):
+class PortStats(Value):
     """A port's counters since the port was plugged in; `in` counts frames from its owner.
 
     A `malformed` frame has no valid length, `spoofed` another sender's address, `unknown` no

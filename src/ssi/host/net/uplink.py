@@ -14,7 +14,7 @@ from typing import IO
 
 from ssi.common import addresses
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.net.published import UDP, Published
 from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
 from ssi.host.uml.process import send_kill
@@ -32,7 +32,7 @@ class PortTaken(SsiError):
     """A port of the host that was to be published is in use, or not ours to use."""
 
 
-class Uplink(Record):
+class Uplink(Value):
     """An uplink: its port on the switch, and the address that it serves."""
 
     port: Port

@@ -7,7 +7,7 @@ import enum
 import os
 from collections.abc import Mapping, Sequence
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.host.uml.process import read_group
 
 _TICKS = os.sysconf("SC_CLK_TCK")
@@ -23,7 +23,7 @@ class Doing(enum.Enum):
     HELD = "held"  # stopped by a signal or a debugger, or waiting for the host's disk
 
 
-class Activity(Record):
+class Activity(Value):
     """One sample of a node's activity."""
 
     doing: Doing

@@ -7,10 +7,10 @@ import os
 from pathlib import Path
 
 from ssi.common.addresses import wire_argument
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 
-class NodeSpec(Record):
+class NodeSpec(Value):
     """The files and settings of a virtual node."""
 
     node: int
@@ -26,7 +26,7 @@ class NodeSpec(Record):
     extra: tuple[str, ...] = ()
 
 
-class NodeWires(Record):
+class NodeWires(Value):
     """Descriptors that the UML process inherits."""
 
     console: tuple[int, ...]

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 MAGIC = 0xCAFEBABE
 HEADER = struct.Struct("=IIiI")
@@ -26,7 +26,7 @@ class Kind(enum.IntEnum):
     USER = 3
 
 
-class Notification(Record):
+class Notification(Value):
     """One notification."""
 
     kind: Kind

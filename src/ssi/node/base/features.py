@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd
 
@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 _FSOPEN, _FSCONFIG, _CLOEXEC, _SET_STRING = 430, 431, 1, 1
 
 
-class Feature(Record):
+class Feature(Value):
     """A feature is true if this kernel has the feature."""
 
     name: str

@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterable
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record
+from ssi.common.wire import Record, Value
 
 
 class Op(enum.IntEnum):
@@ -157,7 +157,7 @@ class Request(Record):
         return number
 
 
-class Attributes(Record):
+class Attributes(Value):
     """The stat fields of a FUSE node. `mtime_ns` also tells the kernel if its cache is stale."""
 
     node: int
@@ -180,7 +180,7 @@ class Attributes(Record):
         )  # fmt: skip
 
 
-class Entry(Record):
+class Entry(Value):
     """A name's node, and for how many seconds the kernel need not ask about name and attributes."""
 
     attributes: Attributes

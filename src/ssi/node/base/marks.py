@@ -13,7 +13,7 @@ import hashlib
 import os
 import resource
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.smallfiles import read_bytes
 
 MAX_LINEAGE = (1 << 36) - 1
@@ -47,7 +47,7 @@ def number_name(name: str) -> int:
     return _digest(os.fsencode(name)[:_NAME_BYTES]) % _NAME_MASK + 1 if name else 0
 
 
-class Mark(Record):
+class Mark(Value):
     """The contents of a mark."""
 
     lineage: int

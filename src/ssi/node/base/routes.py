@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator
 
 from ssi.common.addresses import is_ipv6, pack
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.netlink import CREATE, EXCLUSIVE, REPLACE, Netlink, attribute, read_attributes
 
 LOCAL, LOCAL_PREFERENCE = 255, 1000
@@ -50,7 +50,7 @@ def _split(network: str) -> tuple[int, bytes, int]:
     return _family(address), packed, int(length or 8 * len(packed))
 
 
-class Rule(Record):
+class Rule(Value):
     """Selects the table in which a route is looked up; the lowest preference comes first."""
 
     preference: int

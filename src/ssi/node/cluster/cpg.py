@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.cluster.quorum import Connection
 
 CPG_TYPE_AGREED = 2
@@ -48,7 +48,7 @@ class _Callbacks(ctypes.Structure):
     _fields_ = (("deliver", _DELIVER), ("change", _CHANGE))
 
 
-class Change(Record):
+class Change(Value):
     """A change of the group, in node numbers: each node has one process in the group.
 
     `lost` members left together with their node. `merged` members joined together with their node,

@@ -8,7 +8,7 @@ import logging
 import os
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base import features
 from ssi.node.base.fusechannel import Channel
 from ssi.node.base.libc import LIBC
@@ -29,7 +29,7 @@ MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_BIND = 1, 2, 4, 8, 4096
 MNT_DETACH = 2
 
 
-class Mount(Record):
+class Mount(Value):
     """A mount. `key` names it in the launcher, and the backing directory (make-userland)."""
 
     path: str

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterable
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 MOST_IO = 256 * 1024
 """Bytes read or written at once."""
@@ -132,7 +132,7 @@ class RouteFlag(enum.IntFlag):
     ALL = 4
 
 
-class Frame(Record):
+class Frame(Value):
     """A frame. In a call, `result` is the offset."""
 
     type: Type
@@ -176,7 +176,7 @@ class Frame(Record):
         return self.data[len(self.data) - self.kept :]
 
 
-class Peer(Record):
+class Peer(Value):
     """A live node, and the tokens by which its porter and this node's porter authenticate."""
 
     owner: int

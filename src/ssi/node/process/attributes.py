@@ -17,7 +17,7 @@ import struct
 from collections.abc import Callable, Mapping
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record, Word
+from ssi.common.wire import Value, Word
 from ssi.node.base.caller import Caller, read_caller, read_memory
 from ssi.node.base.libc import syscall
 from ssi.node.base.processes import join_masks, read_status
@@ -69,7 +69,7 @@ class Role(enum.Enum):
     """The address of the output buffer."""
 
 
-class Layout(Record):
+class Layout(Value):
     """A system call on a process."""
 
     number: int

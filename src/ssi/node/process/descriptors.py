@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Annotated
 
-from ssi.common.wire import Natural, Record
+from ssi.common.wire import Natural, Record, Value
 from ssi.node.base.libc import syscall
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
@@ -63,7 +63,7 @@ class Descriptor(Record):
     """The earlier descriptor that this descriptor duplicates."""
 
 
-class Open(Record):
+class Open(Value):
     """The facts about a descriptor that need no access to its file."""
 
     fd: int

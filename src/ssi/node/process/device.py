@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Protocol
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base import faults, fuse
 from ssi.node.base.fuse import DIRECT_IO, Op
 from ssi.node.base.fusechannel import Answer
@@ -90,7 +90,7 @@ _POLLED = struct.Struct("=II")
 _INIT = struct.Struct("=IIIIIIII40x")
 
 
-class Result(Record):
+class Result(Value):
     """A request's result: a number, negative for an error, and data."""
 
     value: int
@@ -103,7 +103,7 @@ class Result(Record):
         return self
 
 
-class Wanted(Record):
+class Wanted(Value):
     """A request for a descriptor."""
 
     number: int

@@ -16,7 +16,7 @@ import os
 import struct
 from collections.abc import Awaitable, Callable
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.caller import judged, write_memory
 from ssi.node.porter.porter import Porter
 from ssi.node.userland.launcher import LISTENER, Launcher
@@ -46,7 +46,7 @@ def as_int(argument: int) -> int:
     return value - _INT if value >= _INT >> 1 else value
 
 
-class HeldCall(Record):
+class HeldCall(Value):
     """A system call that waits."""
 
     id: int
@@ -60,7 +60,7 @@ class HeldCall(Record):
         return as_int(self.arguments[index])
 
 
-class Verdict(Record):
+class Verdict(Value):
     """A call's outcome: a result, an error number, or (neither) the kernel continues the call."""
 
     result: int = 0

@@ -8,7 +8,7 @@ import struct
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record
+from ssi.common.wire import Record, Value
 
 _ORDER = struct.Struct("=IiQIIII")
 _REPORT = struct.Struct("=IIQq")
@@ -73,7 +73,7 @@ class Report(enum.IntEnum):
     REAPED = 9
 
 
-class Hello(Record):
+class Hello(Value):
     """The signal settings that a process had before becoming a ghost."""
 
     blocked: int

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.caller import read_caller
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import count_ran_s, list_pids, list_userland
@@ -16,7 +16,7 @@ MAX_COMMAND = 4096
 """The most characters of a command in a row."""
 
 
-class Row(Record):
+class Row(Value):
     """A process."""
 
     pid: int

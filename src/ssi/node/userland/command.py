@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.userland.launcher import Launcher, Program
@@ -27,7 +27,7 @@ Sink = Callable[[str, bytes], Awaitable[None]]
 """Takes bytes of the output of that name; waits while the receiver does not use them."""
 
 
-class Child(Record):
+class Child(Value):
     """A process that was started: the leader of a group, and how to wait for its end."""
 
     pid: int

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.peer import read_peer
 from ssi.node.base.processes import is_ending, reap, start_process
 from ssi.node.base.smallfiles import closing_fd
@@ -79,7 +79,7 @@ STAYS, LEADS = -1, 0
 """Process groups: the launcher's group, and a new group."""
 
 
-class Program(Record):
+class Program(Value):
     """A program to be started, and its credentials."""
 
     argv: Sequence[str]

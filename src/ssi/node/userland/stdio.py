@@ -12,7 +12,7 @@ import termios
 from collections.abc import Mapping, Sequence
 
 from ssi.common.hostmessages import ConsoleSize
-from ssi.common.wire import CHUNK, Record
+from ssi.common.wire import CHUNK, Value
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_writable
 
@@ -108,7 +108,7 @@ class Output:
         os.close(self._fd)
 
 
-class Streams(Record):
+class Streams(Value):
     """Both ends of a command's standard streams."""
 
     theirs: Sequence[int]

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Callable
 
 from ssi.common.addresses import node_address
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.smallfiles import on_failure
 
 PORT = 329
@@ -22,7 +22,7 @@ RESERVED = range(512, 1024)
 gate's connections."""
 
 
-class Endpoints(Record):
+class Endpoints(Value):
     """Addresses and ports of all nodes' daemons."""
 
     address: Callable[[int], str] = node_address

@@ -10,7 +10,7 @@ from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError
 from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Message, Record
+from ssi.common.wire import Message, Value
 from ssi.node.cluster.state.view import View
 
 VERSION = 2
@@ -18,7 +18,7 @@ MAX_NAME = 64
 MAX_VERSION = 2**31
 
 
-class Hello(Record):
+class Hello(Value):
     """The first message each way: an ssid's identity. `boot` is its node's boot ID."""
 
     cluster: str

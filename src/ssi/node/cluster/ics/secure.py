@@ -6,12 +6,12 @@ from __future__ import annotations
 import ssl  # asyncio has loaded it already
 import sys
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 KEY_BYTES = 32
 
 
-class Security(Record):
+class Security(Value):
     """The TLS contexts of incoming and of outgoing connections; None: no protection."""
 
     come: ssl.SSLContext | None = None

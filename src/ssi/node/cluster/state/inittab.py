@@ -15,7 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.nodes import parse_nodes
 from ssi.common.textfile import split_lines
-from ssi.common.wire import Message, Record
+from ssi.common.wire import Message, Record, Value
 
 LEVELS = "0123456S"
 DEFAULT_LEVEL = "3"
@@ -73,7 +73,7 @@ class Entry(Record):
         return self.where == "init"
 
 
-class Inittab(Record):
+class Inittab(Value):
     """The whole file. `faults` are the invalid and the doubtful lines, with the reason."""
 
     entries: tuple[Entry, ...]

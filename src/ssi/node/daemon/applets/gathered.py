@@ -8,7 +8,7 @@ import json
 from collections.abc import Mapping
 
 from ssi.common.nodes import fold_nodes
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.userland.local import Output
 
 NODE_MOST = 1024 * 1024
@@ -22,7 +22,7 @@ FAILED = 255
 """The status of a node where the command did not come to its end."""
 
 
-class Outcome(Record):
+class Outcome(Value):
     """How the command ended on a node; `trouble` says why the command did not finish."""
 
     status: int

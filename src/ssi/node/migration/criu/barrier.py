@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.accepting import accept, attend
 from ssi.node.base.peer import read_peer
 from ssi.node.base.waiting import close_by_thread
@@ -64,7 +64,7 @@ class Verdict(enum.IntEnum):
     STAND_IN = 6
 
 
-class Answer(Record):
+class Answer(Value):
     """The answer to one question."""
 
     verdict: Verdict

@@ -106,7 +106,7 @@ def _misses(pid: int) -> bool:
     return False
 
 
-class Pager(wire.Record):
+class Pager(wire.Value):
     """A pager, and the node from which the pager fetches."""
 
     process: Watched

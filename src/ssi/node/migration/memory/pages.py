@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import is_readable
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields
@@ -62,7 +62,7 @@ def _receive_into(connection: socket.socket, view: memoryview) -> None:
         raise ProtocolError("the pages have no end")
 
 
-class _Entry(Record):
+class _Entry(Value):
     """Consecutive pages and their flags."""
 
     address: int
@@ -150,7 +150,7 @@ class _Memory:
             self._path.unlink()
 
 
-class Received(Record):
+class Received(Value):
     """How much came, and how long that took: from the first word of pages to the last page."""
 
     pages: int = 0

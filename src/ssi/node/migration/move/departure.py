@@ -40,7 +40,7 @@ class Stage(enum.IntEnum):
     """The move is over: the process has left."""
 
 
-class Plan(wire.Record):
+class Plan(wire.Value):
     """The ghost and the descriptors that a leaving process leaves on this node."""
 
     kind: Kind | str = ""

@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base import features, marks
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
@@ -88,7 +88,7 @@ _SENT_NONE = re.compile(r"scm_fds:\s*0$", re.MULTILINE)
 _FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
 
 
-class Usual(Record):
+class Usual(Value):
     """The properties common to all processes of the userland; a process that differs stays."""
 
     namespaces: Mapping[str, Collection[int]]

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Collection
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import read_text
@@ -75,7 +75,7 @@ def _describe_unix(inode: int, own: Collection[int], *, to_leave: bool) -> str:
     return ""
 
 
-class Socket(Record):
+class Socket(Value):
     """The kernel's description of a Unix socket; all zero for a socket that is gone."""
 
     kind: int = 0

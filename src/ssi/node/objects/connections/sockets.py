@@ -8,7 +8,7 @@ import socket
 import struct
 from collections.abc import Collection, Iterator, Mapping
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.netlink import Netlink
 from ssi.node.cluster.state.listeners import Port, Protocol
 from ssi.node.objects.connections.connection import NUMBERS, Connection, read_address
@@ -33,7 +33,7 @@ LISTENING: States = {Protocol.TCP: 1 << _LISTENS, Protocol.UDP: 1 << _UNCONNECTE
 CONNECTED: States = {Protocol.TCP: 0x1FFF & ~(1 << _LISTENS | 1 << _UNCONNECTED | 1 << _ENDED)}
 
 
-class Socket(Record):
+class Socket(Value):
     """A socket that is bound or connected."""
 
     protocol: Protocol

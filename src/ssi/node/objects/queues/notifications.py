@@ -8,7 +8,7 @@ import ctypes
 import socket
 import struct
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.caller import read_caller
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.signals import deliver
@@ -25,7 +25,7 @@ COME, REMOVED = b"\1", b"\2"
 _EVENT = struct.Struct("=IIQ32s")
 
 
-class Note(Record):
+class Note(Value):
     """A registration for a notification."""
 
     number: int

@@ -10,7 +10,7 @@ import socket
 import struct
 from collections.abc import Sequence
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.peer import Peer
 from ssi.node.base.socketnames import NAMELESS, SocketName
 from ssi.node.base.tasks import Tasks
@@ -36,7 +36,7 @@ class Role(enum.IntEnum):
 _NONBLOCK = 1
 
 
-class LinkSpec(Record):
+class LinkSpec(Value):
     """A connection to make: the IDs to use, and the other node in one of its boots."""
 
     role: Role

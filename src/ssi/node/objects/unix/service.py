@@ -20,7 +20,7 @@ from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
-from ssi.common.wire import Errno, Record
+from ssi.common.wire import Errno, Value
 from ssi.node.base import faults, fuse
 from ssi.node.base.caller import read_caller
 from ssi.node.base.peer import Peer
@@ -78,7 +78,7 @@ class Connected(wire.Record):
     landing: Address
 
 
-class Sought(Record):
+class Sought(Value):
     """A Unix socket that a process looks for, and that this kernel does not have."""
 
     number: int

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ssi.common.addresses import is_ipv6, node_address, pack
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.firewall import IPVS_SYNC
 from ssi.node.base.netlink import Netlink, attribute, nest, read_attributes
 from ssi.node.base.smallfiles import on_failure, read_text
@@ -52,7 +52,7 @@ _SERVICE_LINE = re.compile(r"(TCP|UDP) +(\S+):([0-9A-F]{4}) ")
 _DEST_LINE = re.compile(r" +-> (\S+):[0-9A-F]{4} +\w+ +(\d+) +(\d+) +(\d+)")
 
 
-class Dest(Record):
+class Dest(Value):
     """A node to which a port is routed."""
 
     weight: int

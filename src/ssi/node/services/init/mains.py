@@ -12,12 +12,12 @@ import contextlib
 import dataclasses
 from collections.abc import Collection
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.marks import NO_MAIN, Mark, has_name, mark_process, read_inherited
 from ssi.node.base.processes import is_ending, list_pids, read_stat
 
 
-class Descendant(Record):
+class Descendant(Value):
     """A process that has inherited a service's mark."""
 
     pid: int

@@ -6,7 +6,7 @@ from __future__ import annotations
 import hashlib
 import re
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.init import Mark, Phase
 from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
@@ -15,7 +15,7 @@ from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
 
 
-class Task(Record):
+class Task(Value):
     """An entry to be run. `key` stays the same as long as the entry need not be run again."""
 
     key: str

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.smallfiles import read_text
 from ssi.node.userland.root import SYSROOT
 
 
-class Account(Record):
+class Account(Value):
     """The account under which a program runs."""
 
     user: str

@@ -16,20 +16,20 @@ from typing import Any
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import split_lines
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.cluster.state.program import Program
 
 LOGS = "/var/log/keepalive"
 
 
-class Member(Record):
+class Member(Value):
     """A program of a group."""
 
     file: str
     critical: bool
 
 
-class Group(Record):
+class Group(Value):
     """A group's file."""
 
     name: str

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Natural, Record
+from ssi.common.wire import Natural, Record, Value
 
 PHANTOM = 0.3
 """Load expected on the target besides the process itself: no process moves between similar
@@ -99,7 +99,7 @@ class Job(Record):
         return MOVE_S + self.memory_mib / MOVED_MIB_S
 
 
-class Move(Record):
+class Move(Value):
     """A move that the leveller has chosen."""
 
     job: Job

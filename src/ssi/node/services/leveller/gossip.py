@@ -8,7 +8,7 @@ import random
 from collections.abc import Collection, Iterable, Mapping
 
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Record
+from ssi.common.wire import Record, Value
 from ssi.node.services.leveller.choice import Load
 
 LISTENERS = 2
@@ -23,7 +23,7 @@ def limit_age(nodes: int) -> float:
     return 3.0 + 1.5 * math.log2(max(1, nodes))
 
 
-class News(Record):
+class News(Value):
     """A node's load at one time."""
 
     load: Load

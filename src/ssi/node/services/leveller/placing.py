@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.listening import DIRECTORY
 from ssi.node.base.processes import STATE, count_ran_s, read_stat
 from ssi.node.base.smallfiles import write_bytes
@@ -66,7 +66,7 @@ def find_program(pid: int) -> int:
     return Path(f"/proc/{pid}/exe").stat().st_ino
 
 
-class Placement(Record):
+class Placement(Value):
     """Where a program begins."""
 
     node: int

@@ -6,7 +6,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping
 
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Job, Load
 
@@ -36,7 +36,7 @@ def explain_move(cause: Cause, source: int, here: Load, there: Load) -> str:
             return f"node{source} was leaving the cluster"
 
 
-class Standing(Record):
+class Standing(Value):
     """The facts about a process that stays."""
 
     node: int

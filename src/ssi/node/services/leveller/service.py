@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.caller import Caller, Pid
 from ssi.node.base.pids import RANGE, origin_of
 from ssi.node.base.processes import GROUP, PARENT, SESSION, list_pids, read_stat
@@ -71,7 +71,7 @@ PREPARE_S = 5.0
 ROOT = Caller(1, (0, 0, 0), (0, 0, 0), ())
 
 
-class Newcomer(Record):
+class Newcomer(Value):
     """A process that a leveller has sent here."""
 
     time_s: float

@@ -8,7 +8,7 @@ import secrets
 from collections.abc import Mapping
 
 from ssi.common.nodes import MAX_NODE
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 from ssi.node.base.smallfiles import read_text, write_bytes
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
@@ -31,7 +31,7 @@ def name_node(node: int) -> str:
 NAMES = frozenset({ALL, EVERYTHING, *map(name_node, range(1, MAX_NODE + 1))})
 
 
-class Setting(Record):
+class Setting(Value):
     """The leveller's setting."""
 
     values: Mapping[str, str]

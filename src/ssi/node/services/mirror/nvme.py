@@ -8,14 +8,14 @@ import hashlib
 from pathlib import Path
 
 from ssi.common.addresses import node_address
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 PREFIX = "nqn.2002-11.ssi:"
 TARGET = Path("/sys/kernel/config/nvmet")
 CONTROLLERS = Path("/sys/class/nvme")
 
 
-class Export(Record):
+class Export(Value):
     """A disk that a node serves. Exports of one name are paths to one device."""
 
     name: str
