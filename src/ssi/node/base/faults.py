@@ -5,14 +5,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import signal
 import socket
 import stat
 import time
 from pathlib import Path
 
-from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.smallfiles import closing_fd, is_readable
 
 FILE = Path("/run/ssi/public/fault")
 """Holds a point's name. A second word "node", "criu" or "cut" names another victim than ssid; with
@@ -29,10 +28,10 @@ def hit(point: str, criu: int = 0) -> bool:
     if not os.access(FILE, os.F_OK):
         return False
     try:
-        wished, *what = FILE.read_text().split()
+        requested, *what = FILE.read_text().split()
     except (OSError, ValueError):
         return False
-    if wished != point:
+    if requested != point:
         return False
     FILE.unlink()
     match what:
@@ -43,7 +42,7 @@ def hit(point: str, criu: int = 0) -> bool:
             with contextlib.suppress(ProcessLookupError), closing_fd(os.pidfd_open(pid)) as pidfd:
                 signal.pidfd_send_signal(pidfd, signal.SIGKILL)
                 # CRIU must die at this point, not soon after.
-                select.select([pidfd], [], [], KILLED_S)
+                is_readable(pidfd, KILLED_S)
         case ["cut"]:
             cut()
         case ["wait"]:

@@ -29,11 +29,11 @@ def closing_fd(fd: int) -> Iterator[int]:
         os.close(fd)
 
 
-def is_readable(fd: int) -> bool:
-    """Return whether a read would not wait: for a pidfd, whether the process has ended."""
+def is_readable(fd: int, timeout_s: float = 0) -> bool:
+    """Return whether `fd` is readable within the time; a pidfd is once its process has ended."""
     poller = select.poll()  # select would refuse descriptors above 1023
     poller.register(fd, select.POLLIN)
-    return bool(poller.poll(0))
+    return bool(poller.poll(1000 * timeout_s))
 
 
 @contextlib.contextmanager

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import select
 import socket
 import time
 from collections.abc import Callable, Collection
@@ -18,6 +17,7 @@ from collections.abc import Callable, Collection
 from ssi.common import totem
 from ssi.common.addresses import MULTICAST, node_address
 from ssi.common.silence import LISTEN_S
+from ssi.node.base.smallfiles import is_readable
 from ssi.node.cluster.quorum import Connection, CorosyncError
 
 POLL_S = 1.0
@@ -56,7 +56,7 @@ def _listen(joins: socket.socket) -> dict[int, bytes]:
     """Return each sender's last join within LISTEN_S."""
     heard = {}
     end = time.monotonic() + LISTEN_S
-    while (left_s := end - time.monotonic()) > 0 and select.select([joins], [], [], left_s)[0]:
+    while (left_s := end - time.monotonic()) > 0 and is_readable(joins.fileno(), left_s):
         if sender := totem.find_joiner(packet := joins.recv(JOIN_BYTES)):
             heard[sender] = packet
     return heard
