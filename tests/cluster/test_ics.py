@@ -79,7 +79,7 @@ def log(cluster: Cluster, node: int = 2) -> str:
 def hello(at: Cluster, **fields: object) -> str:
     """Return the hello of node 1, with other fields than it should have."""
     boot = at.run(1, "cat", "/proc/sys/kernel/random/boot_id").strip()
-    right = {"is": "hello", "version": 2, "cluster": "ssi", "node": 1, "boot": boot}
+    right = {"is": "hello", "version": 3, "cluster": "ssi", "node": 1, "boot": boot}
     return json.dumps({**right, **fields})
 
 
@@ -128,7 +128,7 @@ def test_who_has_no_key_is_refused(trio: Cluster, key: str, order: dict[str, Any
 @pytest.mark.parametrize(
     ("fields", "why"),
     [
-        ({"version": 1}, "the peer speaks version 1, and we 2"),
+        ({"version": 1}, "the peer speaks version 1, and we 3"),
         ({"cluster": "other"}, "the peer is of cluster 'other', and we of 'ssi'"),
         ({"node": 3}, "the peer says that it is node3"),
         ({"node": 9}, "the peer says that it is node9"),

@@ -119,7 +119,7 @@ class Stranger:
 
     def greet(self, as_node: int, **fields: object) -> None:
         """Say a hello as a node, with other fields than it should have."""
-        self.say(**{"is": "hello", "version": 2, "cluster": CLUSTER, "node": as_node,
+        self.say(**{"is": "hello", "version": 3, "cluster": CLUSTER, "node": as_node,
                     "boot": boot(as_node), **fields})  # fmt: skip
 
     async def read(self) -> Message | None:

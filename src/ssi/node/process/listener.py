@@ -70,8 +70,6 @@ class Verdict(Value):
     """An address in the caller's memory, and the bytes to write there."""
     fd: int = -1
     """A descriptor of ssid to duplicate into the caller; the new number is the result."""
-    data: bytes = b""
-    """Further output of the call, from which the judge makes `written`."""
 
 
 CONTINUE = Verdict(continues=True)

@@ -13,7 +13,7 @@ from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message, Value
 from ssi.node.cluster.state.view import View
 
-VERSION = 2
+VERSION = 3
 MAX_NAME = 64
 MAX_VERSION = 2**31
 

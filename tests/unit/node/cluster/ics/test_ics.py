@@ -534,7 +534,7 @@ class Impostor:
         await self._server.wait_closed()
 
 
-HELLO = b'{"is":"hello","version":2,"cluster":"small","node":2,"boot":"boot-of-2"}\n'
+HELLO = b'{"is":"hello","version":3,"cluster":"small","node":2,"boot":"boot-of-2"}\n'
 
 
 @pytest.mark.parametrize(
