@@ -41,31 +41,31 @@ class Installation(Value):
     """A tar with the distribution's files. None for a disk in use: only our files are renewed."""
 
 
-def installer_argv(wishes: Installation, directory: Path) -> list[str]:
+def installer_argv(spec: Installation, directory: Path) -> list[str]:
     """Return the command that runs the installer, with its sockets in `directory`."""
     making = [
-        f"ubd2r={wishes.userland}", "ssi.table=ssi:root", "ssi.journals=16", "ssi.journal_mib=8",
+        f"ubd2r={spec.userland}", "ssi.table=ssi:root", "ssi.journals=16", "ssi.journal_mib=8",
     ]  # fmt: skip
     return [
-        os.fspath(wishes.kernel),
+        os.fspath(spec.kernel),
         "mem=256M",
         "umid=install", f"uml_dir={directory}",
-        f"initrd={wishes.ramdisk}", "rdinit=/sbin/install-root",
-        f"ubd0={wishes.disk}",
+        f"initrd={spec.ramdisk}", "rdinit=/sbin/install-root",
+        f"ubd0={spec.disk}",
         # r: tars are disks that are only read.
-        f"ubd1r={wishes.software}",
+        f"ubd1r={spec.software}",
         "con=null", "con0=null,fd:1", "ssl=null",
         f"mconsole=notify:{directory}/notify",
         "seccomp=on", "panic=-1", "noreboot", "quiet",
-        *(making if wishes.userland else ()),
+        *(making if spec.userland else ()),
     ]  # fmt: skip
 
 
 class Outcome:
     """The installer's reports so far; only the installer's own report counts as success."""
 
-    def __init__(self, hear: Callable[[str], None]) -> None:
-        self._hear = hear
+    def __init__(self, on_phase: Callable[[str], None]) -> None:
+        self._on_phase = on_phase
         self.done = False
         self.trouble = ""
 
@@ -78,21 +78,21 @@ class Outcome:
         elif notification.text.startswith(f"{PREFIX}failed: "):
             self.trouble = notification.text.removeprefix(PREFIX)
         elif notification.text.startswith(PREFIX):
-            self._hear(notification.text.removeprefix(PREFIX))
+            self._on_phase(notification.text.removeprefix(PREFIX))
 
 
-async def _run(wishes: Installation, directory: Path, log: Path, outcome: Outcome) -> str:
+async def _run(spec: Installation, directory: Path, log: Path, outcome: Outcome) -> str:
     """Run the installer; return the failure of the process itself, or an empty string."""
     become_subreaper()
     notify = NotifySocket(directory / "notify")
     notify.on_notification = outcome.take
     with contextlib.closing(notify), log.open("wb") as file, Links(directory / "file") as links:
-        wishes = Installation(
-            wishes.kernel, links.name(wishes.ramdisk, "ramdisk"), links.name(wishes.disk, "disk"),
-            links.name(wishes.software, "software"),
-            links.name(wishes.userland, "userland") if wishes.userland else None,
+        spec = Installation(
+            spec.kernel, links.name(spec.ramdisk, "ramdisk"), links.name(spec.disk, "disk"),
+            links.name(spec.software, "software"),
+            links.name(spec.userland, "userland") if spec.userland else None,
         )  # fmt: skip
-        process = await UmlProcess.start(installer_argv(wishes, directory), pass_fds=(), log=file)
+        process = await UmlProcess.start(installer_argv(spec, directory), pass_fds=(), log=file)
         try:
             async with asyncio.timeout(DEADLINE_S):
                 await process.wait()
@@ -105,25 +105,25 @@ async def _run(wishes: Installation, directory: Path, log: Path, outcome: Outcom
     return ""
 
 
-def install(wishes: Installation, log: Path, hear: Callable[[str], None]) -> None:
-    """Fill or renew `wishes.disk`; a BuildError has the end of the console's output.
+def install(spec: Installation, log: Path, on_phase: Callable[[str], None]) -> None:
+    """Fill or renew `spec.disk`; a BuildError has the end of the console's output.
 
-    `hear` is told each phase that begins.
+    `on_phase` is told each phase that begins.
     """
     # In a short path: the sockets' names have 107 bytes.
     base = tempfile.gettempdir()
     fits = is_plain(base) and len(base) < SHORT
-    outcome = Outcome(hear)
+    outcome = Outcome(on_phase)
     with tempfile.TemporaryDirectory(
         prefix="ssi-install-", dir=base if fits else "/tmp", ignore_cleanup_errors=True
     ) as directory:
-        trouble = asyncio.run(_run(wishes, Path(directory), log, outcome))
+        trouble = asyncio.run(_run(spec, Path(directory), log, outcome))
     if outcome.done:
         return
-    if shutil.disk_usage(wishes.disk.parent).free < 1 << 20:
-        raise full_disk(wishes.disk.parent)
+    if shutil.disk_usage(spec.disk.parent).free < 1 << 20:
+        raise full_disk(spec.disk.parent)
     trouble = outcome.trouble or trouble or "the installer ended without a word"
-    what = "installed" if wishes.userland else "renewed"
+    what = "installed" if spec.userland else "renewed"
     lines = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
     tail = "".join(f"\n  {line.rstrip()}" for line in lines)
     raise BuildError(

@@ -68,13 +68,13 @@ def _compile(tree: Path, work: Path, report: Report) -> None:
     missing = max(1, total - _count_objects(tree))
     done = 0
 
-    def hear(line: str) -> None:
+    def on_line(line: str) -> None:
         nonlocal done
         if STEP.match(line):
             done += 1
             report.progress(done, max(missing, done))
 
-    run(make_command(tree, "linux"), hear)
+    run(make_command(tree, "linux"), on_line)
     counted.write_text(str(max(1, _count_objects(tree))))
 
 

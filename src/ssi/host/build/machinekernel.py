@@ -62,13 +62,13 @@ def _drop_modules(tree: Path, options: dict[str, str], lsmod: str) -> dict[str, 
 def _compile(tree: Path, total: int, report: Report) -> None:
     done = 0
 
-    def hear(line: str) -> None:
+    def on_line(line: str) -> None:
         nonlocal done
         if STEP.match(line.replace("[M]", "")):
             done += 1
             report.progress(done, max(total, done + 1))
 
-    run(make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64"), hear)
+    run(make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64"), on_line)
 
 
 def machine_kernel_artifact(source: Path | None, config: str = "", lsmod: str = "") -> Artifact:

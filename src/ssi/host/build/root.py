@@ -63,10 +63,10 @@ def root_artifact(
         disk = work / "root.img"
         disk.unlink(missing_ok=True)
         make_blank(disk, SIZE)
-        wishes = Installation(kernel.path, ramdisk.path, disk, software.path, userland.path)
+        spec = Installation(kernel.path, ramdisk.path, disk, software.path, userland.path)
         try:
             install(
-                wishes, work / "console.log",
+                spec, work / "console.log",
                 lambda phase: report.progress(PHASES.get(phase, 0), len(PHASES) + 1),
             )  # fmt: skip
         except BaseException:

@@ -169,11 +169,11 @@ class Cluster:
         if before.view.number != now.view.number:
             set_view(now.view.number)
             logger.info("view %d: %s", now.view.number, fold_nodes(now.view.members))
-        self._tell_host(now.view)
+        self._notify_host(now.view)
         for callback in self.on_change:
             callback(before, now)
 
-    def _tell_host(self, view: View) -> None:
+    def _notify_host(self, view: View) -> None:
         said = Membership(
             view.number, list(view.members), view.init_node or 0, view.state_of(self.node).value
         )

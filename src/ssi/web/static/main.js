@@ -3,7 +3,7 @@
 
 import { byId, setAttribute, setText } from "./dom.js";
 import { Channel, act, logIn } from "./server.js";
-import { changed, on, picture, wishes } from "./state.js";
+import { changed, on, picture, options } from "./state.js";
 import "./processes.js";
 import "./timeline.js";
 import "./logs.js";
@@ -43,11 +43,11 @@ function connect() {
   channel?.close();
   clearTimeout(timer);
   if (document.hidden || byId("login").open) return;
-  channel = new Channel(() => ({ open: "picture", ...wishes }), take, lose);
+  channel = new Channel(() => ({ open: "picture", ...options }), take, lose);
   later(lose, SILENT_MS);
 }
 
-on(["wishes"], () => channel?.send(wishes));
+on(["options"], () => channel?.send(options));
 
 on(["name", "contact", "summary", "faults"], () => {
   const isLive = picture.contact === "live";

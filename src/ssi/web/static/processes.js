@@ -3,7 +3,7 @@
 
 import { byId, fill, reconcile, setAttribute, setText } from "./dom.js";
 import { selectedPid, standFor } from "./selection.js";
-import { changed, on, picture, wishes } from "./state.js";
+import { changed, on, picture, options } from "./state.js";
 import { Tab } from "./tabs.js";
 
 const STATES = { R: "running", S: "sleeping", D: "waiting", T: "stopped", t: "traced", Z: "zombie" };
@@ -28,8 +28,8 @@ on(["processes", "more", "selection"], () => {
 });
 
 function choose(change) {
-  Object.assign(wishes.choice, change);
-  changed("wishes");
+  Object.assign(options.choice, change);
+  changed("options");
 }
 
 byId("search").oninput = () => choose({ search: byId("search").value });

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-or-later
-// The picture that the server has sent, and the wishes of this page.
+// The picture that the server has sent, and the options of this page.
 
 export const picture = {
   name: "ssi", contact: "waiting", summary: "connecting", faults: [], nodes: [], absent: 1,
   processes: [], more: 0, events: [], page: null,
 };
 
-export const wishes = { choice: { order: "cpu", search: "", tree: false }, tour: null };
+export const options = { choice: { order: "cpu", search: "", tree: false }, tour: null };
 
 export const listMembers = () => picture.nodes.filter((row) => row.state === "up").map((row) => row.node);
 
 const listeners = [];
 
-/** Call `listener` after a change of one of these parts: a key of the picture, "wishes" or "selection". */
+/** Call `listener` after a change of one of these parts: a key of the picture, "options" or "selection". */
 export function on(parts, listener) {
   listeners.push({ parts, listener });
 }

@@ -2,7 +2,7 @@
 // The panel of the guided tour; the server has the steps (monitor/tour.py).
 
 import { byId, setText } from "./dom.js";
-import { changed, listMembers, on, picture, wishes } from "./state.js";
+import { changed, listMembers, on, picture, options } from "./state.js";
 import { typeInShell } from "./terminals.js";
 
 const HOW = {
@@ -15,9 +15,9 @@ const HOW = {
 };
 
 function goTo(step) {
-  wishes.tour = step === null ? null : { step, since: picture.events.at(-1)?.number ?? 0, done: false };
+  options.tour = step === null ? null : { step, since: picture.events.at(-1)?.number ?? 0, done: false };
   if (step === null) byId("tour-toggle").focus();
-  changed("wishes");
+  changed("options");
 }
 
 on(["page"], () => {
@@ -25,7 +25,7 @@ on(["page"], () => {
   byId("tour").hidden = !page;
   byId("tour-toggle").setAttribute("aria-expanded", Boolean(page));
   if (!page) return;
-  if (page.lesson && page.step === wishes.tour?.step) wishes.tour.done = true;
+  if (page.lesson && page.step === options.tour?.step) options.tour.done = true;
   setText(byId("tour-title"), page.title);
   setText(byId("tour-task"), `${page.task} ${HOW[page.how]}`);
   setText(byId("tour-command"), page.command);
@@ -35,7 +35,7 @@ on(["page"], () => {
   byId("tour-back").disabled = !page.step;
 });
 
-byId("tour-toggle").onclick = () => goTo(wishes.tour ? null : 0);
+byId("tour-toggle").onclick = () => goTo(options.tour ? null : 0);
 byId("tour-back").onclick = () => goTo(picture.page.step - 1);
 byId("tour-next").onclick = () => goTo(picture.page.is_last ? null : picture.page.step + 1);
 byId("tour-type").onclick = () => typeInShell(listMembers()[0], picture.page.command);
