@@ -97,7 +97,7 @@ def _kind_of(name: str) -> str:
 def _list_memory(pid: int) -> Iterator[tuple[bytes, str]]:
     """Yield memory by device and inode as in /proc/PID/maps, and in words.
 
-    A file of the root is the same on all nodes, with or without a name (nameless.py).
+    A file of the root is the same on all nodes, with or without a name (files/unlinked.py).
     """
     for key, name in _MAPPING.findall(read_bytes(f"/proc/{pid}/maps")):
         path = os.fsdecode(name)
