@@ -78,7 +78,7 @@ def test_whose_memory_follows(script: str, size: int, *, worth: bool) -> None:
 
 
 def test_a_mapped_file_may_have_any_name(tmp_path: Path) -> None:
-    path = tmp_path / os.fsdecode(b"caf\xe9")
+    path = tmp_path / os.fsdecode(b"\xe9t\xe9")
     path.write_bytes(b"x")
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ):
         assert not _misses(os.getpid())
