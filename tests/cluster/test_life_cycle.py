@@ -194,6 +194,24 @@ def test_commands_end_and_start_after_the_visitors_stand_in_is_killed(trio: Clus
     assert trio.run(1, "onnode", "2", "hostname") == "node2\n"
 
 
+@pytest.mark.slow
+def test_a_stand_in_that_comes_too_late_is_replaced(trio: Cluster) -> None:
+    above = trio.run(1, "setsid", "-w", "sh", "-c", "onnode 2 sh -c 'echo $PPID'; :").strip()
+    visitors = run_in_ramdisk(trio, 2, f"cut -d ' ' -f 4 /proc/{above}/stat").out.strip()
+    assert run_in_ramdisk(trio, 2, f"kill -STOP {visitors}").status == 0
+    script = "echo $$; onnode 2 true; read _; onnode 2 sh -c 'echo $PPID'; :"
+    shell = trio.start(1, "setsid", "-w", "sh", "-c", script)
+    pid = int(shell.stdout.readline())
+
+    def has_record() -> bool:
+        return run_in_ramdisk(trio, 2, f"test -e /run/ssi/standins/{pid}").status == 0
+
+    wait_until(has_record, "ssid starts the stand-in")
+    wait_until(lambda: not has_record(), "ssid has given up", timeout_s=TIMEOUT_S)
+    assert run_in_ramdisk(trio, 2, f"kill -CONT {visitors}").status == 0
+    assert shell.communicate(b"\n", timeout=TIMEOUT_S)[0] == b"%d\n" % pid
+
+
 def leave_member(cluster: Cluster, script: str) -> str:
     """Run `script` as a group's leader, which leaves a sleep on node 2; return the group."""
     job = f'set -m; {script} & group=$!; wait $group; echo "$group"'

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Processes that are pinned to this node.
 
-A body that `onnode -p` has begun from another node has its pin in `ssi.node.process.body`.
+A body that `onnode -p` has begun from another node has its pin in its record.
 """
 
 from __future__ import annotations

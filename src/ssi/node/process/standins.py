@@ -15,7 +15,7 @@ import itertools
 import logging
 import os
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -180,14 +180,17 @@ class StandIns(Driver[StandIn]):
         parent = self.client_of(one.parent)
         parent.forget(one.job)  # an earlier stand-in may have ended while no ssid ran
         with _listen(self._path_of(one)) as listener, any_pid(self._rpc.node, one.pid):
-            async with asyncio.timeout(START_S):
-                await parent.start(one.job, program, [listener.fileno()])
+            start = self._tasks.spawn(parent.start(one.job, program, [listener.fileno()]))
+            if not await wait_at_most(START_S, asyncio.shield(start)):
+                self._tasks.spawn(_kill_late(start))
+                raise TimeoutError
 
     def _find_above(self, pid: int, place: Place) -> int:
         """Return the parent for a stand-in, which the real process may replace later."""
         above = dict(itertools.pairwise(place.parents)).get(pid, place.session)
         # A process that is here itself has no stand-in.
-        return above if self.get(str(above)) or is_ending(above) else place.session
+        is_here = not self.get(str(above)) and Path(f"/proc/{above}").exists()
+        return place.session if is_here else above
 
     async def _connect(
         self, one: StandIn, place: Place | None = None, children: Mapping[str, int] | None = None
@@ -203,9 +206,8 @@ class StandIns(Driver[StandIn]):
             if children is not None:
                 client.adopt(children)
         except (OSError, SsiError) as error:
-            pid = one.pid if client.pid else self.client_of(one.parent).pid_of(one.job)
-            if pid and isinstance(error, TimeoutError):
-                kill(pid)
+            if client.pid and isinstance(error, TimeoutError):
+                kill(one.pid or client.pid)
             client.close()
             if not place:
                 self._orphan_below(one)
@@ -305,6 +307,12 @@ class StandIns(Driver[StandIn]):
         self.hold(parent, one)
         self._tasks.spawn(self._connect(one, children=children))
         return _listen(self._path_of(one)).detach()
+
+
+async def _kill_late(start: Awaitable[int]) -> None:
+    """Kill a stand-in that has lost its record when its parent forks it at last."""
+    with contextlib.suppress(OSError, SsiError):
+        kill(await start)
 
 
 def _listen(path: str) -> socket.socket:
