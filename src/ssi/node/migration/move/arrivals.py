@@ -94,8 +94,10 @@ class Arrivals:
             body = self._bodies.get(arrival.spec.ghost)
             arrival.body = body if body and body.is_new else None
             self._add(arrival)
+        # A held process may continue, and leave `all`, while another body is ended.
+        held = [arrival.body for arrival in self._reception.all.values()]
         for body in self._bodies.arriving:
-            if not any(arrival.body is body for arrival in self._reception.all.values()):
+            if body not in held:
                 # The body must end before the process can arrive again.
                 await self._end_body(body)
         for directory in lost:
