@@ -10,7 +10,9 @@ import pytest
 from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
 from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, stop_daemon, wait_until
+from support.families import move
 from support.marks import slowly
+from support.programs import install
 
 pytestmark = pytest.mark.reuses
 
@@ -102,6 +104,12 @@ def test_a_moving_body_gets_each_signal(trio, sender, receiver):
             trio.try_run(1, "kill", "-9", pid)
             raise
         assert counter.stdout.read().decode() == sent
+
+
+def test_threads_that_compute_keep_registers_that_look_like_errors(trio, tmp_path):
+    with trio.start(1, install(trio, "registers", tmp_path)) as program:
+        move(trio, program.stdout.readline().decode().strip(), 2, 3, 1)
+        assert program.communicate()[0] == b"-4 -512 -513 -514 -516\n"
 
 
 OVER_THE_LIMIT = """
