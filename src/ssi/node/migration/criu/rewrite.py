@@ -308,10 +308,10 @@ def join(entry: Fields, group: int, session: int) -> None:
 def _begin_again(registers: Fields, function: str) -> None:
     """Have a call begin again that was interrupted in this function of the kernel."""
     interrupted = registers.number(_AX) == 2**64 - errno.EINTR
-    call = registers.number(_ORIGINAL_AX)
+    call: int | None = registers.number(_ORIGINAL_AX)
     if call == waits.RESTARTED:
         call = waits.find_restarted(function, registers.number(_DI))
-    if interrupted and call in AGAIN:
+    if interrupted and call is not None and call in AGAIN:
         registers.set(_AX, call)
         registers.set(_IP, registers.number(_IP) - _CALL_SIZE)
         registers.set(_ORIGINAL_AX, _NO_CALL)

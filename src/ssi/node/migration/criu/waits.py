@@ -33,11 +33,11 @@ def find_functions(directory: Path) -> dict[int, str]:
     return {int(thread): function for thread, _, function in _read(directory)}
 
 
-def find_restarted(function: str, first: int) -> int:
-    """Return the restarted call, by its kernel function and first argument; 0 if unknown."""
+def find_restarted(function: str, first: int) -> int | None:
+    """Return the restarted call, by its kernel function and first argument, if known."""
     if "nanosleep" in function:
         return _CLOCK_NANOSLEEP if first < _MOST_CLOCKS else _NANOSLEEP
-    return _POLL if "poll" in function else _FUTEX if "futex" in function else 0
+    return _POLL if "poll" in function else _FUTEX if "futex" in function else None
 
 
 def leave(directory: Path, clocks: Clocks) -> None:

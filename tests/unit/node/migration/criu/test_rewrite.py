@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ssi.node.migration.criu import rewrite
+from ssi.node.migration.criu import rewrite, waits
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
 from ssi.node.migration.criu.rewrite import FileType
 
@@ -119,6 +119,16 @@ def test_what_only_the_freeze_has_interrupted_begins_again(tmp_path: Path) -> No
         registers = Fields(Fields(entry.text(2)).text(2))
         found.append(tuple(registers.number(field) for field in (11, 16, 17)))
     assert found == [(READ, NO_CALL, 0x1000), (interrupted, MMAP, 0x1002), (5, READ, 0x1002)]
+
+
+def test_an_unknown_restarted_call_does_not_become_a_read(tmp_path: Path) -> None:
+    interrupted = 2**64 - errno.EINTR
+    write(tmp_path / "files.img")
+    write(tmp_path / "core-1.img", core(interrupted, waits.RESTARTED))
+    rewrite.free_from_node(tmp_path)
+    (entry,) = Image(tmp_path / "core-1.img").entries
+    registers = Fields(Fields(entry.text(2)).text(2))
+    assert (registers.number(11), registers.number(17)) == (interrupted, 0x1002)
 
 
 @pytest.mark.parametrize(
