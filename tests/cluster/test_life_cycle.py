@@ -323,21 +323,54 @@ def test_a_command_opens_its_terminal_before_ssid_knows_of_its_start(trio: Clust
     assert said == b"opened\r\n0\r\n"
 
 
-def test_a_command_is_sent_home_before_ssid_knows_of_its_start(trio: Cluster) -> None:
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_a_command_is_sent_home_before_ssid_knows_of_its_start(trio, is_pinned):
     trio.run(2, "mount", "-t", "tmpfs", "leases", "/mnt")
     lease = trio.start(2, "python3", "-c", LEASES, "exec sleep 1000")
     lease.stdout.readline()
-    shell = trio.start(1, "sh", "-c", "onnode 2 /mnt/opens & echo $$ $!; wait $!; echo $?")
+    onnode = "onnode -p 2" if is_pinned else "onnode 2"
+    shell = trio.start(1, "sh", "-c", f"{onnode} /mnt/opens & echo $$ $!; wait $!; echo $?")
     stand_in, pid = shell.stdout.readline().decode().split()
     lease.stdout.readline()
     assert run_in_ramdisk(trio, 2, f"kill -STOP {stand_in}").status == 0
     lease.communicate()
     resume = f"(sleep 5; kill -CONT {stand_in}) </dev/null >/dev/null 2>&1 &"
     assert run_in_ramdisk(trio, 2, resume).status == 0
+    if is_pinned:
+        trio.run(1, "migrate", "--unpin", pid)
     move(trio, pid, 1)
     trio.run(3, "kill", pid)
     assert shell.communicate()[0] == b"143\n"
     trio.run(2, "umount", "/mnt")
+
+
+# As CRIU does with pending signals: only the process itself may name the kernel as the sender.
+SIGNALS_ITSELF = """
+import ctypes, os, signal, struct
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+info = struct.pack("3i116x", signal.SIGALRM, 0, 0x80)
+failed = ctypes.CDLL(None).syscall(129, os.getpid(), signal.SIGALRM, info)
+open("/mnt/result", "w").write(f"{failed} {signal.SIGALRM in signal.sigpending()}")
+"""
+
+
+def test_a_command_signals_itself_before_ssid_knows_of_its_start(trio):
+    trio.run(2, "mount", "-t", "tmpfs", "leases", "/mnt")
+    lease = trio.start(2, "python3", "-c", LEASES, f"exec python3 -c '{SIGNALS_ITSELF}'")
+    lease.stdout.readline()
+    shell = trio.start(1, "sh", "-c", "echo $$; onnode 2 /mnt/opens; echo $?")
+    stand_in = int(shell.stdout.readline())
+    lease.stdout.readline()
+    assert run_in_ramdisk(trio, 2, f"kill -STOP {stand_in}").status == 0
+    lease.communicate()
+    try:
+        wait_until(lambda: trio.try_run(2, "cat", "/mnt/result").out, "the signal is sent")
+        result = trio.run(2, "cat", "/mnt/result")
+    finally:
+        run_in_ramdisk(trio, 2, f"kill -CONT {stand_in}")
+        said = shell.communicate()[0]
+        trio.run(2, "umount", "/mnt")
+    assert (result, said) == ("0 True", b"0\n")
 
 
 CONNECTS = """

@@ -182,11 +182,8 @@ class Foreign:
 
         CRIU's calls mean the copy being restored here, though the process is still on the source.
         """
-        if self._locator.find(pid) == self._locator.node:
-            return True
-        # Only arriving bodies, ghosts and stand-ins are local processes whose PID leads elsewhere.
-        arriving = self._locator.is_arriving(pid)
-        if (arriving or self._locator.only_holds_pid(pid)) and pid == read_caller(call.thread).pid:
+        # Not by the table: a new body can make calls before its launcher has reported its PID.
+        if self._locator.find(pid) == self._locator.node or is_thread_of(call.thread, pid):
             return True
         # A restarted ssid does not know which process CRIU is restoring.
         return is_restorer(call.thread)
@@ -255,7 +252,7 @@ class Foreign:
         return await self._confirm(request, await self.ask_where(request))
 
     def _must_wait(self, call: HeldCall, pid: int) -> bool:
-        return self._locator.is_leaving(pid) and pid != read_caller(call.thread).pid
+        return self._locator.is_leaving(pid) and not is_thread_of(call.thread, pid)
 
     async def _confirm(self, request: Signal, reply: Reply) -> Verdict:
         """Correct the ESRCH of a repeated request whose first signal has ended the receivers."""
@@ -365,6 +362,11 @@ class Foreign:
             pid for pid in list_people()
             if pid not in spared and not self._locator.only_holds_pid(pid)
         ]  # fmt: skip
+
+
+def is_thread_of(thread: int, pid: int) -> bool:
+    """Return whether a local thread belongs to process `pid`."""
+    return thread == pid or os.access(f"/proc/{pid}/task/{thread}", os.F_OK)
 
 
 def is_restorer(thread: int) -> bool:

@@ -17,7 +17,6 @@ from pathlib import Path
 from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base import faults
 from ssi.node.base.caller import Caller
-from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import is_ending, is_fork, read_status
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
@@ -123,13 +122,7 @@ class Departures:
         pid = request.pid
         try:
             await self._ready.wait()
-            # A command that is starting, or a process that is still held after its arrival,
-            # would look like a process born here.
-            if origin_of(pid) not in {0, self._locator.node}:
-                await self._bodies.find_started([pid])
-            await self._bodies.wait_for(
-                lambda: not any(body.is_new and body.pid == pid for body in self._bodies)
-            )
+            await self._bodies.wait_begun(pid)
             if pid in self._locator.arriving:  # at home, as CRIU, which belongs to root
                 return Reply(errno.EALREADY, text=MOVING)
             check_right(pid, request.caller)

@@ -41,6 +41,7 @@ class Pinning:
         await ask_about(self._foreign, Pin(pid, caller, pinned))
 
     async def _answer(self, request: Pin) -> Reply:
+        await self._bodies.wait_begun(request.pid)
         try:
             check_right(request.pid, request.caller)
             (self._pin if request.pinned else self._unpin)(request.pid)

@@ -118,6 +118,7 @@ class Obstacles:
         return (await ask_about(self._foreign, ListObstacles(pid, caller))).obstacles
 
     async def _answer(self, request: ListObstacles) -> Reply:
+        await self._locator.bodies.wait_begun(request.pid)
         check_right(request.pid, request.caller)
         return Reply(obstacles=await self.find(request.pid))
 
