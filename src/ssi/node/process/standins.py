@@ -179,8 +179,14 @@ class StandIns(Driver[StandIn]):
             program = Program([], {}, pid=one.pid, session=one.leads, group=group)
         parent = self.client_of(one.parent)
         parent.forget(one.job)  # an earlier stand-in may have ended while no ssid ran
-        with _listen(self._path_of(one)) as listener, any_pid(self._rpc.node, one.pid):
-            start = self._tasks.spawn(parent.start(one.job, program, [listener.fileno()]))
+
+        async def request() -> int:
+            # The request may wait for the launcher until after the timeout.
+            with _listen(self._path_of(one)) as listener:
+                return await parent.start(one.job, program, [listener.fileno()])
+
+        with any_pid(self._rpc.node, one.pid):
+            start = self._tasks.spawn(request())
             if not await wait_at_most(START_S, asyncio.shield(start)):
                 self._tasks.spawn(_kill_late(start))
                 raise TimeoutError
@@ -210,6 +216,7 @@ class StandIns(Driver[StandIn]):
                 kill(one.pid or client.pid)
             client.close()
             if not place:
+                logger.warning("stand-in %s is lost, and its children orphaned: %r", one.id, error)
                 self._orphan_below(one)
             self.apply(one, life.on_end, str(error) or f"stand-in {one.id} does not answer")
             return
