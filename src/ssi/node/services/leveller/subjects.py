@@ -7,9 +7,10 @@ import os
 from collections.abc import Collection
 from pathlib import Path
 
+from ssi.common.textfile import read_text, split_lines
 from ssi.node.base.pids import RANGE
 from ssi.node.base.processes import read_stat
-from ssi.node.base.smallfiles import read_bytes, read_text
+from ssi.node.base.smallfiles import read_bytes
 from ssi.node.userland.root import SYSROOT
 
 LIST = SYSROOT / "cluster/etc/loadlevellist"
@@ -23,7 +24,7 @@ GENERATIONS = 32
 
 def parse_list(text: str) -> frozenset[str]:
     """Return the programs that are registered: a full pathname a line, # begins a comment."""
-    lines = (line.partition("#")[0].strip() for line in text.splitlines())
+    lines = (line.partition("#")[0].strip() for line in split_lines(text))
     return frozenset(line for line in lines if line.startswith("/"))
 
 

@@ -65,6 +65,18 @@ def test_the_list_is_read_again_when_it_has_changed(tmp_path: Path) -> None:
     assert not registered.programs
 
 
+@pytest.mark.parametrize(
+    ("encoding", "name"),
+    [("utf-8-sig", "/opt/é"), ("utf-16", "/opt/é"), ("latin-1", "/opt/\udce9")],
+)
+def test_a_list_as_editors_save_it(tmp_path, encoding, name):
+    file = tmp_path / "loadlevellist"
+    file.write_text("/opt/é\r\n/bin/two\r\n", encoding)
+    registered = Registered(file)
+    registered.read()
+    assert registered.programs == {name, "/bin/two"}
+
+
 def test_what_is_below_bash_ll() -> None:
     with sleeping(SSI_LOADLEVEL="1") as pid:
         assert is_subject(pid, frozenset(), (), everything=False)
