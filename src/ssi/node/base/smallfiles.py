@@ -59,7 +59,11 @@ def read_record(path: str | os.PathLike[str]) -> str:
     Raises OSError. For other files the single read returns only a part.
     """
     with closing_fd(os.open(path, os.O_RDONLY | os.O_CLOEXEC)) as fd:
-        return os.read(fd, _AT_ONCE).decode(errors="replace")
+        data = os.read(fd, _AT_ONCE)
+        # The status of a process with thousands of groups is longer.
+        while data and not len(data) % _AT_ONCE and (more := os.read(fd, _AT_ONCE)):
+            data += more
+    return data.decode(errors="replace")
 
 
 def read_text(path: str | os.PathLike[str]) -> str:
