@@ -39,6 +39,11 @@ def test_a_missing_command_is_127(trio: Cluster) -> None:
     assert "no-such-command" in result.err
 
 
+def test_a_name_longer_than_a_packet_gets_its_error(trio):
+    result = trio.try_run(1, "x" * 100_000)
+    assert (result.status, result.err[-19:]) == (127, "File name too long\n")
+
+
 def test_bytes_pass_unchanged_in_both_directions(trio: Cluster) -> None:
     data = os.urandom(300_000) + bytes(range(256)) + b"\x00\xff\x04\x03\r\n"
     printed = trio.run(2, "sha256sum", given=data)

@@ -34,6 +34,7 @@ MAX_ARGV_BYTES = 4 * 1024 * 1024
 """Bytes of a command's arguments; Linux takes half of that."""
 
 MAX_LINES = 10_000
+QUOTED = 1000
 
 
 class _Running:
@@ -157,6 +158,8 @@ class Commands:
         return start_in_userland(self._launcher, program)
 
     def _end(self, number: int, status: int | None, why: str, *, taken: int = 0) -> None:
+        # The reason may quote a word that is longer than a packet.
+        why = why if len(why) <= 2 * QUOTED else f"{why[:QUOTED]}...{why[-QUOTED:]}"
         result = {"status": status, "why": why, "taken": taken}
         self._line.post(packets.encode_object(Kind.ENDED, result, number))
 
