@@ -45,6 +45,8 @@ async def run_console(supervisor: Supervisor, request: Attach, client: Line) -> 
     )
     try:
         await asyncio.wait({listening, lost}, return_when=asyncio.FIRST_COMPLETED)
+        if listening.done():
+            listening.result()  # a malformed message is no detach
         return {"lost": lost.done(), "reboots": member.going == "reboot"}
     finally:
         console.watchers.discard(show)
