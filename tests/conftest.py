@@ -8,11 +8,20 @@ import signal
 import time
 from pathlib import Path
 
+import hypothesis
 import pytest
 
 from support.pauses import Pauses
 
 AGAIN_S = 30
+
+# No example is timed: the host may be busy. Examples may share a test's directory.
+hypothesis.settings.register_profile(
+    "untimed",
+    deadline=None,
+    suppress_health_check=["too_slow", "function_scoped_fixture"],
+)
+hypothesis.settings.load_profile("untimed")
 
 
 def pytest_addoption(parser):

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ssi.common.errors import SsiError
@@ -32,7 +32,7 @@ def make_disk(path: Path, size: int, pieces: list[tuple[int, bytes]]) -> None:
             file.write(data)
 
 
-@settings(max_examples=25, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=25)
 @given(pieces=writes, extra=st.integers(0, BLOCK))
 def test_copy_has_the_data_and_the_holes(
     tmp_path: Path, pieces: list[tuple[int, bytes]], extra: int

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ssi.host.build import cpio
@@ -38,9 +38,7 @@ def unpack(data: bytes, directory: Path) -> None:
     subprocess.run(cpio_argv("-id"), input=data, cwd=directory, check=True, capture_output=True)
 
 
-@settings(
-    max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
-)  # fmt: skip
+@settings(max_examples=25)
 @given(files=st.dictionaries(NAMES, st.binary(max_size=300), min_size=1, max_size=5))
 def test_files_come_back(files: dict[str, bytes], tmp_path: Path) -> None:
     directory = tmp_path / "out"

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common import frames
@@ -231,7 +231,6 @@ def test_what_is_no_request_is_closed(running: Serving, data: bytes) -> None:
 
 
 @given(data=st.binary(max_size=300), whole=st.booleans())
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 def test_any_bytes_do_no_harm(running: Serving, data: bytes, whole: bool) -> None:  # noqa: FBT001
     with running.connect() as line:
         line.sendall((GOOD if whole else b"") + data)

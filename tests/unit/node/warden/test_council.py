@@ -66,7 +66,6 @@ def play(councils, sides, late_s, crashed=()):
 LATE = st.lists(st.integers(0, 4), min_size=7, max_size=7)
 
 
-@settings(deadline=None)
 @given(st.lists(st.integers(0, 3), min_size=2, max_size=7), LATE)
 def test_one_side_survives_a_split_under_either_home_of_the_arbiter(places, late_s):
     councils = make(range(1, len(places) + 1))
@@ -77,7 +76,7 @@ def test_one_side_survives_a_split_under_either_home_of_the_arbiter(places, late
     assert play(councils, sides, late_s) == (chosen if 2 * len(chosen) >= len(sides) else sides[1])
 
 
-@settings(deadline=None, max_examples=30)
+@settings(max_examples=30)
 @given(st.sets(st.integers(1, 5), min_size=1), LATE)
 def test_any_nodes_survive_the_crash_of_the_rest(left, late_s):
     councils = make(range(1, 6))

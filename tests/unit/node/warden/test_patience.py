@@ -7,7 +7,7 @@ import itertools
 import math
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ssi.node.warden.council import Council, Death, Rank, Report
@@ -79,7 +79,6 @@ def test_one_answer_or_a_new_ring_ends_a_suspicion():
         assert not patience.report(frozenset({1, 2}), frozenset(() if now % 20 else {2}), now)
 
 
-@settings(deadline=None)
 @example([0, 1], [0, 0], {2})
 @given(
     st.lists(st.integers(0, 3), min_size=2, max_size=6),

@@ -10,7 +10,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut
@@ -479,9 +479,7 @@ def _quiet(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.usefixtures("_quiet")
-@settings(
-    max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
-)
+@settings(max_examples=60)
 @given(st.lists(garbage, max_size=4), st.booleans(), st.integers(0, 60))
 def test_garbage_harms_nobody(pieces: list[bytes], greeted: bool, cut: int) -> None:  # noqa: FBT001
     async def run() -> None:

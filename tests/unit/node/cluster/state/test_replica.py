@@ -232,7 +232,7 @@ class Cluster(RuleBasedStateMachine):
 
 
 TestReplica = Cluster.TestCase
-TestReplica.settings = settings(max_examples=60, stateful_step_count=60, deadline=None)
+TestReplica.settings = settings(max_examples=60, stateful_step_count=60)
 
 
 @pytest.mark.parametrize("last", [1, 2])

@@ -7,7 +7,7 @@ import struct
 from pathlib import Path
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.errors import ProtocolError
@@ -16,8 +16,6 @@ from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
 NUMBERS = st.integers(1, 2**20)
 VALUES = st.integers(0, 2**64 - 1) | st.binary(max_size=300)
 MESSAGES = st.lists(st.tuples(NUMBERS, VALUES), max_size=8)
-
-MANY = settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
 def varint(value: int) -> bytes:
@@ -118,7 +116,6 @@ def test_garbage_is_read_or_refused(data: bytes) -> None:
     assert Fields(fields.dump()).dump() == fields.dump()
 
 
-@MANY
 @given(bodies=st.lists(MESSAGES, max_size=4))
 def test_a_file_stays(tmp_path: Path, bodies: list[list[tuple[int, int | bytes]]]) -> None:
     path = tmp_path / "core-1.img"
@@ -130,7 +127,6 @@ def test_a_file_stays(tmp_path: Path, bodies: list[list[tuple[int, int | bytes]]
     assert path.read_bytes() == data
 
 
-@MANY
 @given(bodies=st.lists(MESSAGES, min_size=1, max_size=3), data=st.data())
 def test_a_file_that_ends_early_is_refused(
     tmp_path: Path, bodies: list[list[tuple[int, int | bytes]]], data: st.DataObject

@@ -15,7 +15,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from ssi.common.errors import ProtocolError
@@ -162,7 +162,6 @@ def test_what_are_no_pages_is_refused(
 NAMES = st.from_regex(r"[a-z0-9-]{1,40}\.img", fullmatch=True)
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 @given(st.dictionaries(NAMES, st.binary(max_size=5000), max_size=6), st.sampled_from((0, 3000)))
 def test_images_come_as_they_were(
     tmp_path_factory: pytest.TempPathFactory, images: dict[str, bytes], small: int
