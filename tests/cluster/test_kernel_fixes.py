@@ -22,7 +22,7 @@ CASES = PATCHES / "upstream"
 ALONE = (
     "uml-read-last-page", "uml-thread-area-eio", "uml-relay-breakpoint", "uml-alternate-stack",
     "uml-line-throttle", "uml-map-count", "uml-fork-refused", "uml-user-time", "uml-no-call",
-    "fifo-nowait",
+    "uml-clear-flags", "fifo-nowait",
 )  # fmt: skip
 ON_GFS2 = (
     "gfs2-read-directory",

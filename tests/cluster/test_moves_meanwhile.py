@@ -10,7 +10,6 @@ import pytest
 from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
 from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, stop_daemon, wait_until
-from support.families import move
 from support.marks import slowly
 from support.programs import install
 
@@ -106,10 +105,19 @@ def test_a_moving_body_gets_each_signal(trio, sender, receiver):
         assert counter.stdout.read().decode() == sent
 
 
-def test_threads_that_compute_keep_registers_that_look_like_errors(trio, tmp_path):
-    with trio.start(1, install(trio, "registers", tmp_path)) as program:
-        move(trio, program.stdout.readline().decode().strip(), 2, 3, 1)
-        assert program.communicate()[0] == b"-4 -512 -513 -514 -516\n"
+@pytest.mark.parametrize(
+    "script", ["migrate 2 $0; migrate 3 $0; migrate 1 $0", "checkpoint $0 saved; rm saved"]
+)
+def test_threads_that_compute_keep_their_registers(trio, tmp_path, script):
+    start = f"setsid {install(trio, 'registers', tmp_path)} </dev/null >registers 2>&1 &"
+    trio.run(1, "sh", "-c", f": >registers; {start}")
+    wait_until(lambda: trio.run(1, "cat", "registers"), "the threads compute")
+    pid = trio.run(1, "cat", "registers").strip()
+    try:
+        trio.run(2, "sh", "-ec", script, pid)
+    finally:
+        trio.run(1, "sh", "-c", "kill $0 && tail --pid=$0 -s 0.1 -f /dev/null", pid)
+    assert trio.run(1, "cat", "registers") == f"{pid}\ndone\n"
 
 
 OVER_THE_LIMIT = """
