@@ -29,6 +29,7 @@
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <elf.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
@@ -913,6 +914,8 @@ static bool is_stopped(pid_t pid)
 long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *data)
 {
 	static pid_t interrupted;
+	static bool was_stopped;
+	long result;
 
 	FIND_NEXT(ptrace);
 	if (request == PTRACE_INTERRUPT && !getenv(MOVE_PLACE)) {
@@ -921,17 +924,25 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	}
 	if (request == PTRACE_CONT && pid == interrupted) {
 		interrupted = 0;
-		if (!data && is_stopped(pid))
+		if (!data && is_stopped(pid)) {
+			was_stopped = true;
 			(void)next(PTRACE_INTERRUPT, pid, NULL, NULL);
+		}
 	}
 	/* Not earlier: a thread that is still running could fork with the lent priority. */
 	if (request == PTRACE_SETREGSET && !getenv(MOVE_PLACE))
 		lend_priority(pid);
+	/* A stopped process that stays must not perform its calls. */
+	if (request == PTRACE_DETACH && (getenv(MOVE_PLACE) ? is_criu : !was_stopped) && release_thread(pid))
+		return 0;
 	if (request == PTRACE_DETACH)
 		return_priority(pid);
-	if (request == PTRACE_DETACH && is_criu && release_thread(pid))
-		return 0;
-	return next(request, pid, address, data);
+	result = next(request, pid, address, data);
+	/* CRIU saves these registers, and gives them back to a thread that stays. */
+	if (!result && request == PTRACE_GETREGSET && (uintptr_t)address == NT_PRSTATUS && !getenv(MOVE_PLACE) &&
+	    ((struct iovec *)data)->iov_len == sizeof(struct user_regs_struct))
+		(void)rewind_call(pid, ((struct iovec *)data)->iov_base);
+	return result;
 }
 
 /* CRIU's own waits for the first thread would last for ever if the process is killed in the dump. */

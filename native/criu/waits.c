@@ -13,16 +13,31 @@
 #include <string.h>
 #include <sys/ptrace.h>
 #include <sys/syscall.h>
-#include <sys/user.h>
 #include <time.h>
 #include <unistd.h>
 
+#include "priorities.h"
 #include "traced.h"
 
-/* Among the images, which are where CRIU works: a line for each wait, with its thread, its end by the clock of the
- * cluster, and the function (src/ssi/node/migration/criu/waits.py). */
+/* Among the images, which are where CRIU works: a line for each wait, with its thread and its end by the clock of
+ * the cluster (src/ssi/node/migration/criu/waits.py). */
 #define WAITS "waits.img"
 #define WAIT_LEFT "wait_left_ns"
+
+enum { ERESTART_RESTARTBLOCK = 516 };
+
+/* The calls that have done nothing if the freeze has interrupted them. */
+static const long repeated[] = { SYS_read,	 SYS_write,	  SYS_poll,
+				 SYS_ioctl,	 SYS_pread64,	  SYS_pwrite64,
+				 SYS_readv,	 SYS_writev,	  SYS_select,
+				 SYS_pause,	 SYS_nanosleep,	  SYS_accept,
+				 SYS_sendto,	 SYS_recvfrom,	  SYS_sendmsg,
+				 SYS_recvmsg,	 SYS_wait4,	  SYS_semop,
+				 SYS_msgsnd,	 SYS_msgrcv,	  SYS_rt_sigtimedwait,
+				 SYS_futex,	 SYS_semtimedop,  SYS_clock_nanosleep,
+				 SYS_epoll_wait, SYS_waitid,	  SYS_pselect6,
+				 SYS_ppoll,	 SYS_epoll_pwait, SYS_accept4,
+				 SYS_recvmmsg,	 SYS_sendmmsg,	  SYS_epoll_pwait2 };
 
 /* The only clock that is the same to all: a ghost may have other clocks than the daemon. */
 static int64_t read_real(void)
@@ -33,25 +48,12 @@ static int64_t read_real(void)
 	return (int64_t)now.tv_sec * SECOND + now.tv_nsec;
 }
 
-void note_wait(pid_t pid)
-{
-	char left[WAIT_LINE], function[WAIT_LINE];
-	int64_t end = -1;
-	CLOSED int list = -1;
-
-	if (!read_text(pid, WAIT_LEFT, left, sizeof(left)) || !read_text(pid, "wchan", function, sizeof(function)))
-		return;
-	if (left[0] != '-')
-		end = read_real() + strtoll(left, NULL, 10);
-	list = open(WAITS, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-	if (list >= 0)
-		(void)dprintf(list, "%d %" PRId64 " %s\n", pid, end, function);
-}
-
 struct deadline {
 	long thread;
 	int64_t until;
 };
+
+static void *deadlines;
 
 static int compare_threads(const void *first, const void *second)
 {
@@ -60,27 +62,70 @@ static int compare_threads(const void *first, const void *second)
 	return (one->thread > other->thread) - (one->thread < other->thread);
 }
 
-/* Returns the end of a thread's wait, or NULL. The list is read once: it has a line for each thread. */
+static void add_deadline(long thread, int64_t until)
+{
+	struct deadline *one = malloc(sizeof(*one)), **found;
+
+	if (one)
+		*one = (struct deadline){ thread, until };
+	if (one && (found = tsearch(one, &deadlines, compare_threads)))
+		*found = one;
+}
+
+void note_wait(pid_t pid)
+{
+	char left[WAIT_LINE];
+	int64_t end;
+	CLOSED int list = -1;
+
+	if (!read_text(pid, WAIT_LEFT, left, sizeof(left)) || left[0] == '-')
+		return;
+	end = read_real() + strtoll(left, NULL, 10);
+	add_deadline(pid, end);
+	list = open(WAITS, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
+	if (list >= 0)
+		(void)dprintf(list, "%d %" PRId64 "\n", pid, end);
+}
+
+/* Returns the end of a thread's wait, or NULL. A restoring CRIU reads the list, once. */
 static const struct deadline *find_deadline(pid_t pid)
 {
-	static void *tree;
 	static bool is_read;
-	FCLOSED FILE *list = is_read ? NULL : fopen(WAITS, "re");
+	FCLOSED FILE *list = is_read || deadlines ? NULL : fopen(WAITS, "re");
 	const struct deadline wanted = { .thread = pid };
-	struct deadline *one, **found;
+	struct deadline **found;
 	char line[WAIT_LINE], *end;
 
 	is_read = true;
-	while (list && fgets(line, sizeof(line), list) && (one = malloc(sizeof(*one)))) {
-		one->thread = strtol(line, &end, 10);
-		one->until = strtoll(end, NULL, 10);
-		if (one->until >= 0 && (found = tsearch(one, &tree, compare_threads)))
-			*found = one;
-		else
-			free(one);
+	while (list && fgets(line, sizeof(line), list)) {
+		const long thread = strtol(line, &end, 10);
+		const int64_t until = strtoll(end, NULL, 10);
+
+		if (until >= 0)
+			add_deadline(thread, until);
 	}
-	found = tfind(&wanted, &tree, compare_threads);
+	found = tfind(&wanted, &deadlines, compare_threads);
 	return found ? *found : NULL;
+}
+
+bool rewind_call(pid_t pid, struct user_regs_struct *regs)
+{
+	char text[WAIT_LINE], *resumed;
+	long call = (long)regs->orig_rax;
+
+	if ((long)regs->rax != -EINTR && (long)regs->rax != -ERESTART_RESTARTBLOCK)
+		return false;
+	if (call == SYS_restart_syscall && read_text(pid, WAIT_LEFT, text, sizeof(text)) &&
+	    (resumed = strchr(text, ' ')))
+		call = strtol(resumed, NULL, 10);
+	for (size_t i = 0; i < sizeof(repeated) / sizeof(*repeated); i++)
+		if (call == repeated[i]) {
+			regs->rax = (uint64_t)call;
+			regs->rip -= strlen(SYSTEM_CALL);
+			regs->orig_rax = UINT64_MAX;
+			return true;
+		}
+	return false;
 }
 
 /* Makes the wait of a thread end at its original deadline. */
@@ -103,6 +148,9 @@ static bool is_before_call(pid_t pid)
 
 	if (ptrace(PTRACE_GETREGS, pid, NULL, &regs))
 		return false;
+	/* CRIU may have given up before it has touched the registers. The kernel restarts other calls. */
+	if ((long)regs.rax == -EINTR && rewind_call(pid, &regs))
+		return !ptrace(PTRACE_SETREGS, pid, NULL, &regs);
 	errno = 0;
 	word = ptrace(PTRACE_PEEKTEXT, pid, regs.rip, NULL);
 	return !errno && !memcmp(&word, SYSTEM_CALL, 2);
@@ -132,6 +180,7 @@ bool release_thread(pid_t pid)
 
 	if (!is_before_call(pid) || !block_signals(pid, &mask))
 		return false;
+	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD);
 	begun = begin_call(pid, &stopped_by);
 	if (begun)
 		limit_wait(pid);
@@ -140,6 +189,7 @@ bool release_thread(pid_t pid)
 	(void)set_mask(pid, mask);
 	if (!begun)
 		return false;
+	return_priority(pid);
 	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, NULL);
 	return !ptrace(PTRACE_CONT, pid, NULL, NULL);
 }

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Calls in which a moving process waits: each call restarts, and keeps its deadline.
+ * Calls in which a frozen process waits: each call restarts, and keeps its deadline, whether the
+ * process moves or stays.
  *
  * Before CRIU interrupts a thread, note_wait() records when the thread's wait ends
- * (wait-goes-on.patch), and in which kernel function the thread is: a wait that has been
- * interrupted before is restart_syscall(2) to its thread.
+ * (wait-goes-on.patch).
  *
- * CRIU restores a thread just before its call, and would let the thread run there. A pending signal
+ * CRIU leaves a thread just before its call, and would let the thread run there. A pending signal
  * would then arrive before the call instead of ending the call, and the thread would wait for a
  * signal that is already delivered. release_thread() has the thread begin its call first, with all signals
  * blocked, and limits its wait.
@@ -16,13 +16,16 @@
 
 #include <stdbool.h>
 #include <sys/types.h>
+#include <sys/user.h>
 
 enum { WAIT_LINE = 256, SECOND = 1000000000 };
 
 #pragma GCC visibility push(hidden)
 /* A thread is about to be interrupted. */
 void note_wait(pid_t pid);
-/* Releases a restored thread into its earlier call. A detach would interrupt the call unless the
+/* Sets the registers back before a call that would fail with EINTR; false if there is no such call. */
+bool rewind_call(pid_t pid, struct user_regs_struct *regs);
+/* Releases a thread into its earlier call. A detach would interrupt the call unless the
  * thread runs already, so CRIU stops tracing by exiting. False if the thread is in no call. */
 bool release_thread(pid_t pid);
 #pragma GCC visibility pop

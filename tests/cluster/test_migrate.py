@@ -13,7 +13,8 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.node.migration.criu import criu
-from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, set_fault, started, wait_until
+from support.families import check_stays
 from support.marks import slowly
 from support.programs import install, render_sleep
 from support.terminal import PASSWORD, Terminal, attached
@@ -333,7 +334,25 @@ def test_a_wait_ends_in_time_however_often_it_moves(trio: Cluster) -> None:
     assert not wrong
 
 
-# Waits for a signal that comes while it is stopped, and so is waiting when it is moved.
+@pytest.mark.parametrize("event", ["failed move", "stop and move"])
+def test_no_wait_ends_early(trio, event):
+    program = (TOP / "tests/programs/waits.py").read_text()
+    with trio.start_python(1, program, str(WAIT_S)) as process:
+        pid = process.stdout.readline().decode().split()[0]
+        if event == "failed move":
+            check_stays(trio, pid, 2, said="the process cannot be restored")
+        else:
+            script = "sleep 0.5; kill -STOP $0; sleep 0.2; kill -CONT $0; sleep 0.2; migrate 2 $0"
+            trio.run(1, "sh", "-ec", script, pid)
+        waited = dict(line.split() for line in process.stdout.read().decode().splitlines())
+    early = {name for name, seconds in waited.items() if float(seconds) < WAIT_S - 0.1}
+    # On one machine, too, a stop ends these calls.
+    stopped = {"epoll_wait", "epoll_pwait2", "sigtimedwait", "semtimedop"}
+    assert early <= (set() if event == "failed move" else stopped)
+    assert len(waited) > 10
+
+
+# Waits for a signal that comes while it is stopped or frozen.
 INTERRUPTED = """\
 import ctypes, os, signal, sys
 libc = ctypes.CDLL(None, use_errno=True)
@@ -341,18 +360,43 @@ signal.signal(signal.SIGUSR1, lambda *_: print("heard", flush=True))
 print(os.getpid(), flush=True)
 wait = {"pause": libc.pause, "poll": lambda: libc.poll(None, 0, -1)}[sys.argv[1]]
 print(wait(), ctypes.get_errno(), flush=True)
+sys.stdin.read()
+"""
+SIGNALS_AT_FAULT = """
+cd /run/ssi/public; rm -f fault.reached
+(until [ -e fault.reached ]; do sleep 0.05; done
+kill -USR1 {}; echo >fault.reached) </dev/null >/dev/null 2>&1 &
 """
 
 
+@pytest.mark.parametrize("stays", [False, True])
 @pytest.mark.parametrize("call", ["pause", "poll"])
-def test_a_signal_that_came_before_the_move_ends_a_wait(trio: Cluster, call: str) -> None:
+def test_a_signal_that_came_before_the_move_ends_a_wait(trio, call, stays):
     with trio.start_python(1, INTERRUPTED, call) as process:
         assert process.stdout
         pid = process.stdout.readline().decode().strip()
         wait_until(lambda: trio.run(1, "ps", "-o", "stat=", "-p", pid).startswith("S"), "it waits")
-        trio.run(1, "sh", "-c", 'kill -STOP "$0"; kill -USR1 "$0"; migrate 2 "$0"', pid)
-        trio.run(3, "kill", "-CONT", pid)
-        assert process.stdout.read().decode() == f"heard\n-1 {errno.EINTR}\n"
+        if stays:
+            assert run_in_ramdisk(trio, 1, SIGNALS_AT_FAULT.format(pid)).status == 0
+            set_fault(trio, 1, "departure-dumped wait")
+            check_stays(trio, pid, 2, said="the process cannot be restored")
+        else:
+            trio.run(1, "sh", "-c", 'kill -STOP "$0"; kill -USR1 "$0"; migrate 2 "$0"', pid)
+            trio.run(3, "kill", "-CONT", pid)
+        try:
+            assert process.communicate(timeout=30)[0].decode() == f"heard\n-1 {errno.EINTR}\n"
+        finally:
+            trio.try_run(1, "kill", "-9", pid)
+
+
+def test_a_stopped_process_that_stays_does_not_perform_its_call(trio):
+    script = """
+        exec 8>wanted; flock 8; flock wanted true 8>&- </dev/null >/dev/null 2>&1 &
+        until grep -qs "^73 " /proc/$!/syscall; do sleep 0.1; done
+        kill -STOP $!; until ps -o s= $! | grep -q T; do :; done; flock -u 8
+        checkpoint $! saved; flock -n 8 && echo free; kill -9 $!; rm wanted saved
+    """
+    assert trio.run(1, "sh", "-c", script) == "free\n"
 
 
 STOPPED_AWAY = """\

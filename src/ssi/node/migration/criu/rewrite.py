@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import enum
-import errno
 import itertools
 import os
 import resource
@@ -24,15 +23,13 @@ from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
 from ssi.node.migration.criu.images import Fields, Image, edit, read
 from ssi.node.process.signals import make_info
 
-_TASK, _THREAD, _REGISTERS_X86 = 3, 5, 2
+_TASK, _THREAD = 3, 5
 _SECCOMP = 11, 12
 """Fields of both the task and the thread."""
 _TASK_PENDING, _THREAD_PENDING = 10, 9
 _LIMITS, _SOFT, _HARD = 8, 1, 2
 _UNLIMITED = 2**64 - 1
 _FIRST_REAL_TIME = 32
-_GENERAL = 2
-_AX, _DI, _ORIGINAL_AX, _IP = 11, 15, 16, 17
 
 FILE_TYPE, FILE_ID, REGULAR, EXTERNAL = 1, 2, 3, 15
 NAME, SIZE = 6, 8
@@ -49,10 +46,6 @@ _MAPPINGS, _START, _ADVICE = 14, 1, 9
 _WIPE_ON_FORK = 1 << 18
 
 _STANDARD = 3
-
-_NO_CALL = 2**64 - 1
-_CALL_SIZE = 2
-"""Bytes of the instruction that makes a system call."""
 
 
 class FileType(enum.IntEnum):
@@ -78,19 +71,6 @@ _OWNER: Mapping[int, int] = {
 _NOBODY = Fields.of(dict.fromkeys(range(1, 6), 0)).dump()
 """An empty file owner: no process gets SIGIO."""
 _UNIX_FLAGS, _IS_ANOTHERS = 6, 1
-
-AGAIN = frozenset({
-    0, 1, 7, 16, 17, 18, 19, 20, 23, 34, 35, 43, 44, 45, 46, 47, 61, 65, 69, 70, 128, 202, 220,
-    230, 232, 247, 270, 271, 281, 288, 299, 307, 441,
-})  # fmt: skip
-"""Calls that are begun again: read, write, poll, ioctl, pread64, pwrite64, readv, writev, select,
-pause, nanosleep, accept, sendto, recvfrom, sendmsg, recvmsg, wait4, semop, msgsnd, msgrcv,
-rt_sigtimedwait, futex, semtimedop, clock_nanosleep, epoll_wait, waitid, pselect6, ppoll,
-epoll_pwait, accept4, recvmmsg, sendmmsg, epoll_pwait2.
-
-If a signal has interrupted a call besides the freeze, the signal interrupts the call again
-(native/criu/waits.c)."""
-
 
 SET_AT = "clocks"
 """A file beside the images: the time at which their clocks were right (native/criu/preload.c)."""
@@ -240,17 +220,11 @@ def free_process(pid: int, directory: Path) -> Clocks:
 
 
 def free_from_node(directory: Path) -> None:
-    """Remove the source's traces from the images: its seccomp filter and its interruptions."""
+    """Remove the source's seccomp filter from the images, and prepare the timers."""
     (directory / "seccomp.img").unlink(missing_ok=True)
-    functions = waits.find_functions(directory)
-    for path in directory.glob("core-*.img"):
-        function = functions.get(int(path.stem.removeprefix("core-")), "")
-        for core in edit(directory, path.name):
-            for part in itertools.chain(core.inner(_TASK), core.inner(_THREAD)):
-                part.drop(*_SECCOMP)
-            for info in core.inner(_REGISTERS_X86):
-                for registers in info.inner(_GENERAL):
-                    _begin_again(registers, function)
+    for core in edit(directory, "core-*.img"):
+        for part in itertools.chain(core.inner(_TASK), core.inner(_THREAD)):
+            part.drop(*_SECCOMP)
     for entry in edit(directory, "files.img"):
         for timer in entry.inner(_DETAILS[FileType.TIMER]):
             _tick_at_once(timer)
@@ -303,15 +277,3 @@ def join(entry: Fields, group: int, session: int) -> None:
     """Set the group and session of a process's entry in pstree.img."""
     entry.set(_GROUP, group)
     entry.set(_SESSION, session)
-
-
-def _begin_again(registers: Fields, function: str) -> None:
-    """Have a call begin again that was interrupted in this function of the kernel."""
-    interrupted = registers.number(_AX) == 2**64 - errno.EINTR
-    call: int | None = registers.number(_ORIGINAL_AX)
-    if call == waits.RESTARTED:
-        call = waits.find_restarted(function, registers.number(_DI))
-    if interrupted and call is not None and call in AGAIN:
-        registers.set(_AX, call)
-        registers.set(_IP, registers.number(_IP) - _CALL_SIZE)
-        registers.set(_ORIGINAL_AX, _NO_CALL)

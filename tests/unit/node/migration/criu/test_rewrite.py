@@ -3,18 +3,14 @@
 
 from __future__ import annotations
 
-import errno
 import struct
 from pathlib import Path
 
 import pytest
 
-from ssi.node.migration.criu import rewrite, waits
+from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
 from ssi.node.migration.criu.rewrite import FileType
-
-READ, MMAP = 0, 9
-NO_CALL = 2**64 - 1
 
 
 def message(**values: int | bytes | Fields) -> Fields:
@@ -36,11 +32,8 @@ def read(path: Path) -> list[bytes]:
     return [entry.dump() for entry in Image(path).entries]
 
 
-def core(ax: int, call: int) -> Fields:
-    registers = message(_11=ax, _16=call, _17=0x1002)
-    return message(
-        _1=1, _2=message(_2=registers), _3=message(_1=1, _11=2, _12=0), _5=message(_1=7, _11=2)
-    )
+def core() -> Fields:
+    return message(_1=1, _3=message(_1=1, _11=2, _12=0), _5=message(_1=7, _11=2))
 
 
 def test_files_are_found_by_descriptor(tmp_path: Path) -> None:
@@ -99,36 +92,12 @@ def test_half_a_pair_is_the_plugins_and_the_other_half_nobodys(tmp_path: Path) -
 def test_the_filter_stays_behind(tmp_path: Path) -> None:
     write(tmp_path / "seccomp.img")
     write(tmp_path / "files.img")
-    write(tmp_path / "core-1.img", core(0, READ))
+    write(tmp_path / "core-1.img", core())
     rewrite.free_from_node(tmp_path)
     assert not (tmp_path / "seccomp.img").exists()
     (entry,) = Image(tmp_path / "core-1.img").entries
     assert entry.text(3) == message(_1=1).dump()
     assert entry.text(5) == message(_1=7).dump()
-
-
-def test_what_only_the_freeze_has_interrupted_begins_again(tmp_path: Path) -> None:
-    interrupted = 2**64 - errno.EINTR
-    write(tmp_path / "files.img")
-    for number, (ax, call) in enumerate([(interrupted, READ), (interrupted, MMAP), (5, READ)]):
-        write(tmp_path / f"core-{number}.img", core(ax, call))
-    rewrite.free_from_node(tmp_path)
-    found = []
-    for number in range(3):
-        (entry,) = Image(tmp_path / f"core-{number}.img").entries
-        registers = Fields(Fields(entry.text(2)).text(2))
-        found.append(tuple(registers.number(field) for field in (11, 16, 17)))
-    assert found == [(READ, NO_CALL, 0x1000), (interrupted, MMAP, 0x1002), (5, READ, 0x1002)]
-
-
-def test_an_unknown_restarted_call_does_not_become_a_read(tmp_path: Path) -> None:
-    interrupted = 2**64 - errno.EINTR
-    write(tmp_path / "files.img")
-    write(tmp_path / "core-1.img", core(interrupted, waits.RESTARTED))
-    rewrite.free_from_node(tmp_path)
-    (entry,) = Image(tmp_path / "core-1.img").entries
-    registers = Fields(Fields(entry.text(2)).text(2))
-    assert (registers.number(11), registers.number(17)) == (interrupted, 0x1002)
 
 
 @pytest.mark.parametrize(

@@ -37,14 +37,3 @@ def test_the_end_is_the_same_on_another_node(tmp_path: Path) -> None:
 def test_who_waits_for_nothing(tmp_path: Path) -> None:
     waits.leave(tmp_path, Clocks(0, 0, 0))
     assert not list(tmp_path.iterdir())
-
-
-@pytest.mark.parametrize(
-    ("function", "first", "call"),
-    [
-        ("hrtimer_nanosleep_restart", 0x7F0000001000, 35), ("hrtimer_nanosleep", 1, 230),
-        ("do_sys_poll", 0, 7), ("futex_do_wait", 0x1000, 202), ("0", 0, None),
-    ],
-)  # fmt: skip
-def test_a_call_that_was_restarted(function: str, first: int, call: int | None) -> None:
-    assert waits.find_restarted(function, first) == call
