@@ -131,8 +131,12 @@ static void attempt_watch(struct call *call, int fd)
 /* The lock belongs to the open file, so a lock that a worker acquired outlives the worker. */
 static struct outcome lock(const struct call *call, int fd, bool waits)
 {
-	const int how = (int)call->head.value, result = flock(fd, waits ? how : how | LOCK_NB) ? -errno : 0;
+	const int how = (int)call->head.value;
+	int result = flock(fd, waits ? how : how | LOCK_NB) ? -errno : 0;
 
+	/* The attempt was queued behind another call's worker, and the signal was for that call. */
+	if (!waits && result == -EINTR)
+		result = -EWOULDBLOCK;
 	return (struct outcome){
 		.result = result, .would_wait = !waits && result == -EWOULDBLOCK && !(how & LOCK_NB),
 	};

@@ -215,12 +215,13 @@ void lose_requests(uint32_t owner)
 
 		if (request->state == REQUEST_DECIDED || request->head.owner != owner)
 			continue;
-		if (!route || !(route->flags & ROUTE_MOVES))
+		if (!route || !(route->flags & ROUTE_MOVES)) {
 			finish_request(request, -EIO, NULL, 0);
-		else if (request->cancelled)
-			finish_request(request, -EINTR, NULL, 0);
-		else
-			move_request(request, 0, 0);
+			continue;
+		}
+		move_request(request, 0, 0);
+		if (request->cancelled)
+			finish_request(request, request->before ? (int64_t)request->before : -EINTR, NULL, 0);
 	}
 }
 
