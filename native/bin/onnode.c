@@ -47,6 +47,7 @@ enum {
 	OURS = 64,		/* the ghost's first own descriptor; lower numbers are the body's */
 	MAX_IOCTL = 4096,
 	MAX_UNTAKEN = 128,
+	STARTS_MS = 1000,
 	PLACED = 3,	/* the index of the program's argv[0] in PLACE's argv: see ../lib/levelled.c */
 	DEATH_NOTICE = 64,	/* SIGRTMAX, by which the kernel tells that our parent has ended */
 };
@@ -495,7 +496,8 @@ static bool step(char **argv, int argc)
 
 	if (poll(pollers, 2, -1) < 0)
 		return true;
-	if (pollers[1].revents)
+	/* The command may run already and have a handler: ssid hears of the start a moment later. */
+	if (pollers[1].revents && (started || poll(pollers, 1, STARTS_MS) <= 0))
 		take_signals();
 	if (!pollers[0].revents)
 		return true;

@@ -243,7 +243,11 @@ def test_the_invariants_hold(steps, network):
 
 def ask_only_once(monkeypatch):
     """The body's node is asked before it has started the body, or after the body has left."""
-    monkeypatch.setattr(Foreign, "_ask_started", lambda self, *call: self._rpc.ask(*call))
+
+    def ask(self, request):
+        return self._rpc.ask(self._locator.find(request.pid), request)
+
+    monkeypatch.setattr(Foreign, "_ask_started", ask)
 
 
 def answer_too_early(monkeypatch):

@@ -8,7 +8,7 @@ import dataclasses
 import errno
 import os
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import TypeVar
 
@@ -90,10 +90,9 @@ class Foreign:
         """Ask the node that knows where the process is; ask all nodes if that node is dead."""
         if not 0 < request.pid <= MAX_PID:
             return NOBODY
-        node = self._locator.find(request.pid)
-        if self._rpc.is_alive(node):
+        if self._rpc.is_alive(self._locator.find(request.pid)):
             with contextlib.suppress(NodeLost):
-                return await self._ask_started(node, request)
+                return await self._ask_started(request)
         reply = NOBODY
         for one in sorted(self._rpc.alive):
             reply = await self._rpc.ask_or(one, request, NOBODY)
@@ -120,7 +119,7 @@ class Foreign:
             node = self._locator.find(request.pid)
             if node != self._locator.node and self._locator.is_ghost(request.pid):
                 try:
-                    there = await self._ask_started(node, request)
+                    there = await self._ask_started(request)
                 except NodeLost:
                     there = NOBODY
                 # An ended process is a zombie until reaped, and a zombie accepts signals.
@@ -149,11 +148,16 @@ class Foreign:
             reply = reply_to(lambda: send(request.sending))
         return reply if await self._locator.wait_stayed(pid) else None
 
-    async def _ask_started(self, node: int, request: Inquiry) -> Reply:
-        """Ask the node of a ghost's body, which may not have started the body yet, or lost it."""
+    async def _wait_started(self, pids: Iterable[int]) -> None:
+        """Wait for the commands of these ghosts: before its exec, a body is root's launcher."""
         ghosts = self._locator.ghosts
-        ghost = ghosts.find(request.pid)
-        was_starting = ghost is not None and ghost.starts
+        found = [ghost for ghost in map(ghosts.find, pids) if ghost]
+        await ghosts.wait_for(lambda: not any(one.starts for one in found), timeout_s=STARTS_S)
+
+    async def _ask_started(self, request: Inquiry) -> Reply:
+        """Ask the node of a ghost's body, which may not have started the body yet, or lost it."""
+        await self._wait_started([request.pid])
+        node = self._locator.find(request.pid)
 
         def has_moved_on() -> bool:
             return type(request) is Signal and self._locator.find(request.pid) != node
@@ -164,12 +168,9 @@ class Foreign:
             if not has_moved_on():
                 raise
             reply = NOBODY
-        if reply.error != errno.ESRCH or not (was_starting or has_moved_on()):
-            return reply
-        await ghosts.wait_for(lambda: not (ghost and ghost.starts), timeout_s=STARTS_S)
-        if ghost and ghost.starts:
-            return reply
-        return await self._ask_started(self._locator.find(request.pid), request)
+        if reply.error == errno.ESRCH and has_moved_on():
+            return await self._ask_started(request)
+        return reply
 
     def _is_another(self, request: Signal) -> bool:
         """Return whether the process that is meant has ended, and its PID is another's."""
@@ -326,6 +327,9 @@ class Foreign:
 
     async def _answer_signal_group(self, request: inquiries.SignalGroup, _: Call) -> Reply:
         sending, session, locator = request.sending, request.session, self._locator
+        # A command may have children before its ghost hears of the start.
+        starting = (ghost.pid for ghost in locator.ghosts if ghost.starts)
+        await self._wait_started(pid for pid in starting if group_of(pid) == sending.pid)
         members = list_group(sending.pid)
         skipped = [pid for pid in members if locator.is_ghost(pid) or locator.is_moving(pid)]
         others = {*skipped, *request.reached}
