@@ -377,6 +377,36 @@ def test_a_descriptor_of_a_process_that_has_moved_here(trio: Cluster) -> None:
     holder.wait()
 
 
+POLLS_AFTER_A_MOVE = """
+import os, select, ssi.api, sys
+fd = os.pidfd_open(int(sys.argv[1]))
+ssi.api.migrate(2, int(sys.argv[1]))
+print(bool(select.select([fd], [], [], 1)[0]))
+os.kill(int(sys.argv[1]), 9)
+print(bool(select.select([fd], [], [], 60)[0]))
+"""
+
+
+def test_a_process_that_has_moved_here_has_not_ended(trio):
+    pid = trio.run(1, "sh", "-c", render_sleep()).strip()
+    assert trio.python(2, POLLS_AFTER_A_MOVE, pid) == "False\nTrue\n"
+
+
+POLLS_ITS_PARENT = """
+import os, select, ssi.api
+ssi.api.migrate(2)
+if not os.fork():
+    ssi.api.migrate(3, os.getppid())
+    print(bool(select.select([os.pidfd_open(os.getppid())], [], [], 1)[0]))
+else:
+    os.wait()
+"""
+
+
+def test_a_parent_that_has_moved_on_has_not_ended(trio):
+    assert trio.python(1, POLLS_ITS_PARENT) == "False\n"
+
+
 def test_a_descriptor_of_a_process_of_a_dead_node(trio: Cluster) -> None:
     target = Target(trio, 3, ALICE)
     holder = Holder(trio, 1, target.pid)

@@ -17,6 +17,7 @@ import signal
 from ssi.common.errors import NodeLost
 from ssi.common.wire import Natural
 from ssi.node.base.caller import Pid, read_caller, read_memory
+from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import MAX_START_TIME, start_of
 from ssi.node.base.smallfiles import closing_fd, read_record
 from ssi.node.base.waiting import wait_readable
@@ -81,7 +82,12 @@ class Pidfds(Owner):
         pid, flags = call.int_at(0), call.int_at(1)
         if pid < 0 or flags & ~NONBLOCK or self._foreign.is_here(call, pid):
             return CONTINUE
-        reply = await self._foreign.ask_where(GetStartTime(pid))
+        # The start time is by the home's clock, wherever the process runs.
+        home, reply = origin_of(pid), NOBODY
+        if self._rpc.is_alive(home):
+            reply = await self._rpc.ask_or(home, GetStartTime(pid), NOBODY)
+        if reply.error:
+            reply = await self._foreign.ask_where(GetStartTime(pid))
         if reply.error:
             return Verdict(error=reply.error)
         handle = Kind.PROCESS << KIND_SHIFT | (reply.result & MAX_START_TIME) << PID_BITS | pid
@@ -137,7 +143,7 @@ class Pidfds(Owner):
     async def _watch(self, handle: int) -> None:
         """Wait until the process has ended, and notify the pollers."""
         pid, start_time = _unpack(handle)
-        node: int | None = self._locator.find(pid)
+        node: int | None = origin_of(pid)
         while node:
             try:
                 await self._rpc.ask(node, WaitExit(pid, start_time), timeout_s=FOREVER_S)
