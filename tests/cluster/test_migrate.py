@@ -337,13 +337,14 @@ def test_a_wait_ends_in_time_however_often_it_moves(trio: Cluster) -> None:
 @pytest.mark.parametrize("event", ["failed move", "stop and move"])
 def test_no_wait_ends_early(trio, event):
     program = (TOP / "tests/programs/waits.py").read_text()
-    with trio.start_python(1, program, str(WAIT_S)) as process:
+    with trio.start(1, "python3", "-c", f"{program}sys.stdin.read()", str(WAIT_S)) as process:
         pid = process.stdout.readline().decode().split()[0]
         if event == "failed move":
             check_stays(trio, pid, 2, said="the process cannot be restored")
         else:
             script = "sleep 0.5; kill -STOP $0; sleep 0.2; kill -CONT $0; sleep 0.2; migrate 2 $0"
             trio.run(1, "sh", "-ec", script, pid)
+        process.stdin.close()
         waited = dict(line.split() for line in process.stdout.read().decode().splitlines())
     early = {name for name, seconds in waited.items() if float(seconds) < WAIT_S - 0.1}
     # On one machine, too, a stop ends these calls.
@@ -372,7 +373,7 @@ kill -USR1 {}; echo >fault.reached) </dev/null >/dev/null 2>&1 &
 @pytest.mark.parametrize("stays", [False, True])
 @pytest.mark.parametrize("call", ["pause", "poll"])
 def test_a_signal_that_came_before_the_move_ends_a_wait(trio, call, stays):
-    with trio.start_python(1, INTERRUPTED, call) as process:
+    with trio.start(1, "python3", "-c", INTERRUPTED, call) as process:
         assert process.stdout
         pid = process.stdout.readline().decode().strip()
         wait_until(lambda: trio.run(1, "ps", "-o", "stat=", "-p", pid).startswith("S"), "it waits")

@@ -106,19 +106,20 @@ def test_a_command_signals_itself(trio):
 def test_a_command_signals_its_group(trio):
     command = "trap : TERM; (trap - TERM; exec sleep 1000) & sleep 0.5; kill 0; wait; wait; exit 7"
     with held(trio, command, "setsid onnode 2") as (shell, stand_in, _, lease):
-        start_unreported(trio, stand_in, lease, 2)
+        start_unreported(trio, stand_in, lease, 1)
         assert shell.communicate(timeout=60)[0] == b"7\n"
 
 
 def test_a_command_is_stopped_and_continued(trio):
-    with held(trio, "sleep 2; exit 7") as (shell, _, pid, lease):
+    with held(trio, "exec sleep 1000") as (shell, _, pid, lease):
         script = "echo; kill -STOP $0; until ps -o s= $0 | grep -q T; do :; done; kill -CONT $0"
         signals = trio.start(1, "sh", "-c", script, pid)
         signals.stdout.readline()
         time.sleep(1)  # a stop that comes only after the start must work as well
         lease.communicate()
         signals.communicate(timeout=60)
-        assert shell.communicate(timeout=60)[0] == b"7\n"
+        trio.run(1, "kill", pid)
+        assert shell.communicate(timeout=60)[0] == b"143\n"
 
 
 def test_a_command_handles_a_signal_that_its_slow_ghost_has_received(trio):
