@@ -10,7 +10,7 @@ import tomllib
 
 from ssi.host.paths import TOP
 
-RUNNERS = "pytest", "pytest-timeout", "pexpect"
+RUNNERS = "hypothesis", "pytest", "pytest-timeout", "pexpect"
 USERS = "cli/test_table.py", "cli/test_completion.py", "web/test_door.py"
 """The unit tests that use rich, shtab, starlette, uvicorn and wsproto."""
 
