@@ -136,7 +136,11 @@ def _publish(artifact: Artifact, built: Path) -> None:
     record = {"format": FORMAT, "inputs": artifact.all_inputs(), "contents": contents}
     # In this order: a crash in between leaves an artifact that counts as stale, not as fresh.
     artifact.record.unlink(missing_ok=True)
-    _move(built, artifact.path)
+    # The same bytes keep their time: a start renews a root that is older than its software.
+    if contents and artifact.path.exists() and digest_file(artifact.path) == contents:
+        built.unlink()
+    else:
+        _move(built, artifact.path)
     with staged(artifact.record) as partial:
         partial.write_text(json.dumps(record, indent=1) + "\n")
 

@@ -69,6 +69,16 @@ def test_says_why(inputs: dict[str, str], reason: str) -> None:
     assert build.times == 2
 
 
+def test_the_same_bytes_keep_their_time():
+    build = Made()
+    path = ensure(artifact(build, a="1"), Report())
+    os.utime(path, ns=(1, 1))
+    ensure(artifact(build, a="2"), Report())
+    assert (build.times, path.stat().st_mtime_ns) == (2, 1)
+    build.text = "other"
+    assert ensure(artifact(build, a="3"), Report()).read_text() == "other"
+
+
 def test_what_it_needs_counts_by_contents() -> None:
     inner, outer = Made(), Made()
 
