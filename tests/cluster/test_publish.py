@@ -11,6 +11,7 @@ import pytest
 
 from ssi.common.addresses import NETWORK6
 from support.clusters import Ssi, started, wait_until
+from support.deaths import SET
 from support.wires import has_ipv6
 
 pytestmark = pytest.mark.skipif(not shutil.which("passt"), reason="apt-get install passt")
@@ -123,3 +124,48 @@ def test_connections_to_the_clusters_address_outlive_other_publications(ssi: Ssi
         assert shown == [{"port": f"127.0.0.1:{first}", "node": None, "inner_port": 81}]
         server.kill()
         server.wait()
+
+
+ONE_BY_ONE = """
+import os, socket
+with socket.create_server(("", 81)) as server:
+    print(os.getpid(), flush=True)
+    while True:
+        with server.accept()[0] as client:
+            client.sendall(client.recv(100))
+"""
+
+# While its ssid waits, the target can tell the test something only through the root.
+PAUSE = """\
+echo
+until [ -e /run/ssi/fault.reached ]; do sleep 0.1; done; touch /root/paused
+until [ -e /root/go ]; do sleep 0.1; done; echo >/run/ssi/fault.reached
+"""
+
+
+@pytest.mark.long
+def test_a_client_that_gives_up_during_a_move_leaves_no_half_open_connection(ssi: Ssi) -> None:
+    """passt gives up after 10 s. Its next connection from the same port would be reset."""
+    published, own = ("127.0.0.1", free_port()), ("127.0.0.1", free_port())
+    with started(ssi, 2) as cluster, cluster.start_python(1, ONE_BY_ONE) as server:
+        pid = server.stdout.readline().decode().strip()
+        ssi("publish", str(cluster.number), f"{published[1]}:81")
+        wait_until(lambda: leads(published[1]), "the director knows the server")
+        cluster.run(2, "sh", "-c", SET, "arrival-restoring wait")
+        with cluster.start(2, "sh", "-c", PAUSE) as pause:
+            pause.stdout.readline()
+            with cluster.start(1, "migrate", "2", pid) as move:
+                wait_until(lambda: "paused" in cluster.run(1, "ls", "/root"), "the move pauses")
+                line = socket.create_connection(published, 60, own)
+                with line, pytest.raises(ConnectionResetError):
+                    echoes(line)
+                cluster.run(1, "touch", "/root/go")
+                assert move.wait(60) == 0
+        try:
+            # This client's turn comes after the source has released the held packets.
+            assert leads(published[1])
+            assert not cluster.run(2, "ss", "-Htn", "state", "syn-recv", "sport", "81")
+            with socket.create_connection(published, 60, own) as line:
+                assert echoes(line)
+        finally:
+            cluster.run(1, "kill", pid)

@@ -186,8 +186,8 @@ def set_mark(register: int) -> bytes:
     return _express("meta", number(3, register), number(2, MARK))
 
 
-def mark_by(name: str, identity: int, register: int) -> bytes:
-    """Mark the packet with a map's value for the key in a register; continue only after a match."""
+def look_up(name: str, identity: int, register: int) -> bytes:
+    """Set FIRST to a map's value for the key in a register; continue only after a match."""
     return _express(
         "lookup", string(1, name), number(2, register), number(3, FIRST), number(4, identity)
-    ) + set_mark(FIRST)
+    )

@@ -26,29 +26,31 @@ _NAME = struct.Struct("16sH22x")
 _NUMBER = struct.Struct("16si20x")
 _MTU = 65535
 _MOST = 1 << 17
-_FLAGS, _SYN, _ACK = 13, 0x02, 0x10
+_FLAGS, _SYN, _RESET, _ACK = 13, 0x02, 0x04, 0x10
 
 
-def drop_repeats(packets: Iterable[bytes]) -> list[bytes]:
-    """Return IP packets without the repeated SYNs of a client.
+def drop_stale(packets: Iterable[bytes]) -> list[bytes]:
+    """Return IP packets without the SYNs that a client has repeated, or has reset since.
 
-    A repeat that reaches the server after the connection's end leaves a half-open connection
-    there, which delays the server's next move.
+    Such a SYN leaves a half-open connection at the server, which delays the server's next move.
     """
-    first: dict[bytes | int, bytes] = {}
+    first: dict[object, bytes] = {}
     for index, packet in enumerate(packets):
-        first.setdefault(_name_handshake(packet) or index, packet)
+        flags, ends, sequence = _read_segment(packet)
+        if flags & _RESET:
+            first.pop((ends, (sequence - 1) % 2**32), None)
+        first.setdefault((ends, sequence) if flags & (_SYN | _ACK) == _SYN else index, packet)
     return list(first.values())
 
 
-def _name_handshake(packet: bytes) -> bytes:
-    """Return the addresses, ports and sequence number of a SYN; empty for another packet."""
+def _read_segment(packet: bytes) -> tuple[int, bytes, int]:
+    """Return TCP's flags, the addresses and ports, and the sequence number; no flags for UDP."""
     if packet[0] >> 4 == 6:
         protocol, addresses, segment = packet[6], packet[8:40], packet[40:]
     else:
         protocol, addresses, segment = packet[9], packet[12:20], packet[4 * (packet[0] & 15) :]
-    is_tcp = protocol == socket.IPPROTO_TCP and len(segment) > _FLAGS
-    return addresses + segment[:8] if is_tcp and segment[_FLAGS] & (_SYN | _ACK) == _SYN else b""
+    flags = segment[_FLAGS] if protocol == socket.IPPROTO_TCP and len(segment) > _FLAGS else 0
+    return flags, addresses + segment[:4], int.from_bytes(segment[4:8], "big")
 
 
 class PacketBuffer:
@@ -90,6 +92,6 @@ class PacketBuffer:
         with contextlib.suppress(BlockingIOError):
             while True:
                 held.append(os.read(self._file, _MOST))
-        for packet in drop_repeats(held):
+        for packet in drop_stale(held):
             with contextlib.suppress(OSError):  # as if the network had lost the packet
                 os.write(self._file, packet)

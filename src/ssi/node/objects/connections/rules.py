@@ -13,7 +13,7 @@ from ssi.node.base import nftables
 from ssi.node.base.nftables import FIRST, NETWORK, TRANSPORT, equal, fill, load, load_meta
 from ssi.node.objects.connections.buffer import DEVICE
 from ssi.node.objects.connections.connection import KEY, MAPPED
-from ssi.node.objects.connections.routing import CRIUS, HERE, LOST
+from ssi.node.objects.connections.routing import CRIUS, HELD, HERE, LOST
 
 TABLE = "ssi"
 
@@ -26,7 +26,7 @@ _SOURCE, _TARGET = 12, 16
 _SOURCE6, _TARGET6 = 8, 24
 _PORTS, _TARGET_PORT, _FLAGS = 0, 2, 13
 
-_SYN, _SYN_ACK = b"\x02", b"\x12"
+_SYN, _RESET, _SYN_ACK = b"\x02", b"\x04", b"\x12"
 _PORT = struct.Struct(">HxxBxxx")
 _MARK = struct.Struct("=I")
 _ANY_ROUTE = 0xFFFFFF00
@@ -81,6 +81,7 @@ def _list_coming() -> Iterator[bytes]:
         yield rule + fill(FIRST, _MARK.pack(HERE)) + nftables.set_mark(FIRST)
     yield from _mark_by_ends(Map.COMING)
     yield from map(_mark_by_port, (socket.IPPROTO_TCP, socket.IPPROTO_UDP))
+    yield _hold_resets()
     for name in Map.GOING, Map.AGAIN:
         yield from (was_held + rule for rule in _mark_by_ends(name))
     yield from _list_last()
@@ -116,7 +117,7 @@ def _mark_by_ends(name: Map) -> Iterator[bytes]:
     """Yield a rule for each family that puts a KEY into the registers and looks the KEY up."""
     rest = (
         load(TRANSPORT, _PORTS, 4, FIRST + 8) + load_meta(nftables.IP_PROTOCOL, FIRST + 9)
-        + nftables.mark_by(name, _IDENTITIES[name], FIRST)
+        + nftables.look_up(name, _IDENTITIES[name], FIRST) + nftables.set_mark(FIRST)
     )  # fmt: skip
     yield (
         nftables.is_family(socket.AF_INET)
@@ -131,12 +132,27 @@ def _mark_by_ends(name: Map) -> Iterator[bytes]:
 
 def _mark_by_port(protocol: int) -> bytes:
     """Return the rule for new TCP connections, or for all datagrams."""
-    is_new = load(TRANSPORT, _FLAGS, 1, FIRST) + nftables.mask(FIRST, _SYN_ACK) + equal(FIRST, _SYN)
+    is_new = _has_flags(_SYN, _SYN_ACK) if protocol == socket.IPPROTO_TCP else b""
+    return _look_up_port(protocol, is_new) + nftables.set_mark(FIRST)
+
+
+def _hold_resets() -> bytes:
+    """Return the rule that keeps the reset of a client that gives up from passing its held SYN."""
+    is_held = equal(FIRST, _MARK.pack(HELD))
+    found = _look_up_port(socket.IPPROTO_TCP, _has_flags(_RESET, _RESET))
+    return found + is_held + nftables.set_mark(FIRST)
+
+
+def _has_flags(flags: bytes, among: bytes) -> bytes:
+    return load(TRANSPORT, _FLAGS, 1, FIRST) + nftables.mask(FIRST, among) + equal(FIRST, flags)
+
+
+def _look_up_port(protocol: int, test: bytes) -> bytes:
+    """Put the mark of a packet's port into the first register, if the packet passes `test`."""
     return (
-        load_meta(nftables.IP_PROTOCOL, FIRST) + equal(FIRST, bytes([protocol]))
-        + (is_new if protocol == socket.IPPROTO_TCP else b"")
+        load_meta(nftables.IP_PROTOCOL, FIRST) + equal(FIRST, bytes([protocol])) + test
         + load(TRANSPORT, _TARGET_PORT, 2, FIRST) + load_meta(nftables.IP_PROTOCOL, FIRST + 1)
-        + nftables.mark_by(Map.BEGINNING, _IDENTITIES[Map.BEGINNING], FIRST)
+        + nftables.look_up(Map.BEGINNING, _IDENTITIES[Map.BEGINNING], FIRST)
     )  # fmt: skip
 
 
