@@ -225,6 +225,18 @@ def test_make_stays_on_a_busy_node_and_its_jobs_begin_elsewhere(calm_trio: Clust
     assert job in {"node2", "node3"}
 
 
+def test_other_processes_leave_instead_of_a_busy_make(calm_trio: Cluster) -> None:
+    calm_trio.run(1, "cp", "/bin/sh", "/var/tmp/make")
+    levelled = "env SSI_LOADLEVEL=1"  # as below bash-ll, but the program begins here
+    with (
+        burning(calm_trio, 1, 2, by=f"{levelled} /var/tmp/make", below="bash") as makes,
+        burning(calm_trio, 1, 2, by=f"{levelled} sh", below="bash") as others,
+    ):
+        wait_until(lambda: find_nodes(calm_trio, makes + others).count(1) <= 2, "two have left")
+        assert find_nodes(calm_trio, makes) == [1, 1]
+        assert "starts jobs" in why(calm_trio, makes[0])
+
+
 # Begins three children when it gets a signal; each is busy once it has got that signal too.
 PARENT = """
 import os, signal

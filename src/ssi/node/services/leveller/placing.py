@@ -17,7 +17,7 @@ from pathlib import Path
 from ssi.common.wire import Value
 from ssi.node.base.listening import DIRECTORY
 from ssi.node.base.processes import STATE, count_ran_s, read_stat
-from ssi.node.base.smallfiles import write_bytes
+from ssi.node.base.smallfiles import read_record, write_bytes
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.services.leveller import choice
@@ -39,7 +39,7 @@ LOCAL = ("usr/bin/hostname", "usr/bin/uname", "usr/lib/ssi/command", "usr/bin/on
 """Programs that always begin where they are called: they tell of the node, or ask its daemon."""
 
 DISPATCHERS = frozenset({"make", "gmake", "ninja", "xargs", "parallel"})
-"""Programs that begin where they are called: elsewhere, their jobs could not be placed."""
+"""Programs that stay where they are called: elsewhere, their jobs could not be placed."""
 
 
 def choose_node(loads: Mapping[int, Load], own: int) -> int:
@@ -59,6 +59,14 @@ def find_local() -> Iterator[int]:
     for name in LOCAL:
         with contextlib.suppress(OSError):
             yield (SYSROOT / name).stat().st_ino
+
+
+def is_dispatcher(pid: int) -> bool:
+    """Return whether a process runs one of DISPATCHERS; False if the process is gone."""
+    try:
+        return read_record(f"/proc/{pid}/comm").removesuffix("\n") in DISPATCHERS
+    except OSError:
+        return False
 
 
 def find_program(pid: int) -> int:

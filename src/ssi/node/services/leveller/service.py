@@ -40,6 +40,7 @@ from ssi.node.services.leveller.placing import (
     choose_node,
     find_program,
     is_crowded,
+    is_dispatcher,
 )
 from ssi.node.services.leveller.reasons import (
     Cause,
@@ -81,6 +82,8 @@ class Newcomer(Value):
 
 CONNECTED = "the process has TCP sockets: it moves only when it is told to"
 """After a move, a client of the node's own address, or of 127.0.0.1, would not find the process."""
+
+DISPATCHES = "the program starts jobs, which another node could not spread"
 
 
 class Offer(Request[tuple[bool, Load]], kind="level-offer"):
@@ -334,6 +337,8 @@ class Leveller:
         """Return the obstacles to a move that no user has requested."""
         if found := await self._space.obstacles.find(pid):
             return found
+        if is_dispatcher(pid):
+            return [DISPATCHES]
         is_connected = await by_own_thread(lambda: self._space.connections.has_any(pid))
         return [CONNECTED] if is_connected else []
 
