@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A node dies while a server moves: the clients lose no line, or hear a reset."""
+"""A node or a client fails while a server moves: the clients lose no line, or hear a reset."""
 
 from __future__ import annotations
 
@@ -91,3 +91,39 @@ def test_a_client_that_only_waits_hears_of_the_death(trio: Cluster) -> None:
     wait_until(lambda: "unacked" not in trio.run(source, *sending), "all lines are acknowledged")
     trio.crash(target)
     assert [talk.go_on() for talk in talks] == [RESET] * len(talks)
+
+
+# No node has the client's address, so only this script answers the server.
+ABORTS = """\
+import socket, struct, subprocess, sys, time
+pid, port = sys.argv[1], int(sys.argv[2])
+server = socket.gethostbyname("node2")
+ends = socket.inet_aton("192.168.50.77") + socket.inet_aton(server)
+def send(flags, sequence):
+    segment = struct.pack(">HHIIBBH", 4000, port, sequence, 0, 0x50, flags, 1000)
+    total = sum(struct.unpack(">14H", ends + struct.pack(">HH", 6, 20) + segment))
+    packet = struct.pack(">BxHIBB2x", 0x45, 40, 0, 64, 6) + ends + segment
+    with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW) as line:
+        line.sendto(packet + struct.pack(">H2x", -total % 0xFFFF), (server, 0))
+def is_held():
+    with socket.socket() as probe:
+        probe.settimeout(1)
+        return probe.connect_ex((server, port))
+send(0x02, 7)
+assert subprocess.check_output(["onnode", "2", "ss", "-Htn", "state", "syn-recv"])
+with subprocess.Popen(["migrate", "3", pid]) as move:
+    while move.poll() is None and not is_held():
+        time.sleep(0.05)
+    send(0x04, 8)
+sys.exit(move.returncode)
+"""
+
+
+def test_a_client_that_resets_its_handshake_does_not_keep_a_server(trio: Cluster) -> None:
+    trio.restore(*NODES)
+    pid, port = start_server(trio, 2)
+    ask(trio, 2, ADDRESSES[0], port).end()
+    # An unanswered ARP request would end the handshake.
+    trio.run(2, "sh", "-c", "ip neigh add 192.168.50.77 lladdr 02:00:00:00:00:4d dev vec0")
+    trio.python(1, ABORTS, pid, str(port))
+    trio.run(2, "kill", pid)

@@ -160,6 +160,11 @@ def equal(register: int, value: bytes) -> bytes:
     return _express("cmp", number(1, register), number(2, 0), nest(3, attribute(_VALUE, value)))
 
 
+def differs(register: int, value: bytes) -> bytes:
+    """Continue only if a register is not `value`."""
+    return _express("cmp", number(1, register), number(2, 1), nest(3, attribute(_VALUE, value)))
+
+
 def is_family(family: socket.AddressFamily) -> bytes:
     """Continue only with a packet of this family."""
     return load_meta(_FAMILY, FIRST) + equal(FIRST, bytes([family]))
@@ -172,8 +177,7 @@ def judge_marked(mark: int, verdict: int) -> bytes:
 
 def drop_unless_root() -> bytes:
     """Drop a packet whose socket belongs to another user than root."""
-    differs = _express("cmp", number(1, FIRST), number(2, 1), nest(3, attribute(_VALUE, bytes(4))))
-    return load_meta(_USER, FIRST) + differs + judge(DROP)
+    return load_meta(_USER, FIRST) + differs(FIRST, bytes(4)) + judge(DROP)
 
 
 def judge(verdict: int) -> bytes:

@@ -180,10 +180,15 @@ class Connections:
         def count() -> int:
             return _count_waiting(pid, ports, Protocol.TCP)
 
+        async def recount() -> int:
+            if count():  # a held reset may end a handshake
+                await self._buffer.release()
+            return count()
+
         await wait_until(lambda: not _count_waiting(pid, ports, *Protocol), timeout_s=READ_S)
         before = math.inf
         # A busy server gets more time for as long as its queue shrinks.
-        while 0 < (waiting := count()) < before:
+        while 0 < (waiting := await recount()) < before:
             await wait_until(lambda: not count(), timeout_s=ACCEPTED_S)
             before = waiting
         return waiting

@@ -81,7 +81,8 @@ def _list_coming() -> Iterator[bytes]:
         yield rule + fill(FIRST, _MARK.pack(HERE)) + nftables.set_mark(FIRST)
     yield from _mark_by_ends(Map.COMING)
     yield from map(_mark_by_port, (socket.IPPROTO_TCP, socket.IPPROTO_UDP))
-    yield _hold_resets()
+    # A released reset has met its SYN, if any, and must reach its connection.
+    yield load_meta(nftables.INPUT_DEVICE, FIRST) + nftables.differs(FIRST, index) + _hold_resets()
     for name in Map.GOING, Map.AGAIN:
         yield from (was_held + rule for rule in _mark_by_ends(name))
     yield from _list_last()
