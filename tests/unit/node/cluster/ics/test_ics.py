@@ -196,7 +196,7 @@ def test_more_calls_than_may_be_at_a_time_wait() -> None:
             several.ics[1].serve(("hang", hanging))
             ask = several.ics[2].ask
             hangs = [
-                asyncio.create_task(ask(1, request("hang"), timeout_s=TIMEOUT_S))
+                asyncio.create_task(ask(1, request("hang"), timeout_s=DEADLINE_S))
                 for _ in range(MAX_CALLS)
             ]
             while hanging.count < MAX_CALLS:  # noqa: ASYNC110 - for each of them
