@@ -369,18 +369,22 @@ def test_a_chain_of_nodes(trio: Cluster) -> None:
 
 def test_nothing_is_left_behind(trio: Cluster) -> None:
     def count(node: int) -> int:
-        return int(run_in_ramdisk(trio, node, f"{FIND_DAEMON} ls /proc/$daemon/fd | wc -l").out)
+        def list_files() -> str:
+            return run_in_ramdisk(trio, node, f"{FIND_DAEMON} ls -l /proc/$daemon/fd").out
+
+        # ssid keeps the processes' files open for some seconds after a listing of /proc.
+        wait_until(lambda: "/status\n" not in list_files(), "ssid has closed its cache of /proc")
+        count = list_files().count(" -> ")
+        assert count
+        return count
 
     for node in (1, 2):  # whatever is loaded or opened once
         bash(trio, node, "for n in 1 2 3; do onnode $n true; done; ps ax")
     before = {node: count(node) for node in (1, 2)}
     assert bash(trio, 1, "for n in {1..100}; do onnode 2 true || echo $?; done") == ""
     assert list_left(trio, 1) == list_left(trio, 2) == NOTHING_LEFT
-    # ssid keeps the processes' files open for some seconds after a listing of /proc.
-    wait_until(
-        lambda: all(count(node) <= then + 4 for node, then in before.items()),
-        f"ssid has about as many descriptors as before: {before}",
-    )
+    after = {node: count(node) for node in (1, 2)}
+    assert all(after[node] <= then + 4 for node, then in before.items()), (before, after)
 
 
 # -- losses ------------------------------------------------------------------------------------
