@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ssi.common.wire import Value
 from ssi.host.build.command import Command, run
-from ssi.host.build.compiled import PRELOADED
+from ssi.host.build.compiled import OF_RAMDISK
 from ssi.host.build.digest import digest_file, digest_files
 from ssi.host.build.kernel import kernel_artifact
 from ssi.host.build.native import compile_program
@@ -76,7 +76,7 @@ def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
     """Return the ramdisk, which is packed in the userland, by that userland's Python and loader."""
     maker = COMMON_TREE / "usr/sbin/cluster_mkinitrd"
     files = [maker, *list_software()]
-    sources = [path for library in PRELOADED for path in library.sources]
+    sources = [path for product in OF_RAMDISK for path in product.sources]
 
     def build(work: Path, report: Report) -> Path:
         report.step("pack the ramdisk")
@@ -91,8 +91,8 @@ def _ramdisk_artifact(options: BuildOptions, userland: Artifact) -> Artifact:
                 copy = root / OURS / path.relative_to(TOP)
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy(path, copy, follow_symlinks=False)
-            for library in PRELOADED:
-                compile_program(library.sources, root / library.name, library.flags)
+            for product in OF_RAMDISK:
+                compile_program(product.sources, root / product.name, product.flags)
             user = ["--user", "--map-root-user"] if os.getuid() else []
             program = f"/{OURS}/{maker.relative_to(TOP)}"
             said = run(Command(["unshare", *user, f"--root={root}", program, "/ramdisk.zst"]))

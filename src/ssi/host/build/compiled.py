@@ -72,11 +72,12 @@ LAUNCHER = Product("usr/lib/ssi/launcher", _list_c("launcher/*"), STATIC)
 
 PORTER = Product("usr/lib/ssi/porter", _list_c("porter/*"), STATIC)
 
-PRELOADED = tuple(
-    Product(f"usr/lib/ssi/{name}.so", _list_c(f"lib/{name}"), SHARED)
-    for name in ("joins", "controld")
+OF_RAMDISK = (
+    Product("usr/lib/ssi/joins.so", _list_c("lib/joins"), SHARED),
+    Product("usr/lib/ssi/controld.so", _list_c("lib/controld"), SHARED),
+    Product("usr/lib/ssi/notifier", _list_c("bin/notifier"), ("-Wl,-z,relro,-z,now",)),
 )
-"""Libraries for the ramdisk's daemons; the root has copies for cluster_mkinitrd."""
+"""The ramdisk's own libraries and programs; the root has copies for cluster_mkinitrd."""
 
 _TRACER = "criu/client criu/proc criu/traced"
 
@@ -105,7 +106,7 @@ PRODUCTS = (
         SHARED,
     ),
     Product("usr/lib/ssi/levelled.so", _list_c("lib/levelled"), SHARED),
-    *PRELOADED,
+    *OF_RAMDISK,
     # In /usr/lib, where every loader looks without having been told by ldconfig.
     Product(
         "usr/lib/libssi.so.1", _list_c("libssi/libssi lib/local"),

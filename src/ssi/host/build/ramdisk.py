@@ -39,7 +39,7 @@ PACKAGES = ("node", "common")
 """Our packages in the ramdisk; the rest of `ssi` is for the host."""
 
 OURS = "/usr/lib/ssi"
-PRELOADED = ("joins.so", "controld.so")
+COMPILED = ("joins.so", "controld.so", "notifier")
 PROGRAM_DIRECTORIES = "/usr/sbin:/usr/bin"
 LIBRARY_DIRECTORIES = ("usr/lib/*-linux-gnu", "usr/lib64", "usr/lib")
 MERGED = ("bin/", "sbin/", "lib/", "lib64/")
@@ -130,7 +130,7 @@ class RamdiskBuilder:
         self._add_own_tree()
         self._add_programs()
         self._add_python()
-        for name in PRELOADED:
+        for name in COMPILED:
             self._add_elf(Path(OURS, name))
         self._add_libraries()
         self._add_frame()

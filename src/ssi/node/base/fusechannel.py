@@ -8,8 +8,6 @@ ssid, and the kernel repeats the requests that were read and not answered.
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
-import contextlib
 import errno
 import logging
 import os
@@ -20,6 +18,7 @@ from typing import Generic, TypeVar
 from ssi.common.errors import ProtocolError
 from ssi.node.base import fuse
 from ssi.node.base.fuse import ERESTARTSYS, UNANSWERED, Op, Request
+from ssi.node.base.notifier import Notifier
 from ssi.node.base.tasks import Tasks
 
 logger = logging.getLogger(__name__)
@@ -106,19 +105,17 @@ class Channel:
         self._writes: dict[int, asyncio.Task[None]] = {}
         """The tasks of pending writes, by request number."""
         self._gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        # A notice may block in the kernel on a page or directory that a request holds. So the
-        # thread that answers requests must not send notices.
-        self._notifier = concurrent.futures.ThreadPoolExecutor(1, "proc-notices")
+        self._notifier = Notifier(fd)
         # A notice that a request waits for must not queue behind a notice that waits for a
         # request: the kernel forgets an entry only when no lookup of the entry is pending.
-        self._forgetter = concurrent.futures.ThreadPoolExecutor(1, "proc-entries")
+        self._forgetter = Notifier(fd)
 
     async def run(self, answer: Answer) -> None:
         """Answer by `answer` until the file system is unmounted, or until cancelled."""
         if self.restarted:
             # Have the kernel repeat the requests that the previous ssid left unanswered.
             try:
-                await self.notify([fuse.pack_notice(fuse.NOTIFY_RESEND)])
+                os.write(self._fd, fuse.pack_notice(fuse.NOTIFY_RESEND))
             except OSError as error:
                 if error.errno != errno.EINVAL:  # unmounted meanwhile, as the first read will tell
                     raise
@@ -129,28 +126,19 @@ class Channel:
         finally:
             loop.remove_reader(self._fd)
             self._tasks.cancel()  # their answers would go to a closed descriptor
-            for executor in (self._notifier, self._forgetter):
-                executor.shutdown(wait=False, cancel_futures=True)
+            self._notifier.close()
+            self._forgetter.close()
             os.close(self._fd)
 
     async def notify(self, notices: Sequence[bytes]) -> None:
         """Send the kernel notices about contents; skip the files that the kernel has forgotten."""
         if notices and not self._gone.done():
-            await asyncio.get_running_loop().run_in_executor(
-                self._notifier, self._write_notices, notices
-            )
+            await self._notifier.send(notices)
 
     async def forget(self, notice: bytes) -> None:
         """Have the kernel forget an entry of a directory."""
         if not self._gone.done():
-            await asyncio.get_running_loop().run_in_executor(
-                self._forgetter, self._write_notices, [notice]
-            )
-
-    def _write_notices(self, notices: Sequence[bytes]) -> None:
-        for notice in notices:
-            with contextlib.suppress(FileNotFoundError):
-                os.write(self._fd, notice)
+            await self._forgetter.send([notice])
 
     def _take(self, answer: Answer) -> None:
         try:

@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A process of its own writes ssid's FUSE notices to the kernel (native/bin/notifier.c).
+
+A notice waits for a page or a directory that a request holds, and not even SIGKILL ends that wait.
+So a thread of ssid would keep a killed ssid from exiting, and no ssid would answer the request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import os
+import socket
+import struct
+from collections.abc import Sequence
+
+from ssi.node.base.processes import start_process
+from ssi.node.base.smallfiles import on_failure
+
+PROGRAM = "/usr/lib/ssi/notifier"
+
+_END = bytes(16)
+_ERRNO = struct.Struct("=i")
+
+
+class Notifier:
+    """Sends batches of notices in their order; the first batch starts the process."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._line: socket.socket | None = None
+        self._pid = 0
+        # The process ends with the thread that has started it.
+        self._thread = concurrent.futures.ThreadPoolExecutor(1, "notifier")
+
+    async def send(self, notices: Sequence[bytes]) -> None:
+        """Return when the kernel has taken the notices; raises OSError."""
+        batch = b"".join([*notices, _END])
+        await asyncio.get_running_loop().run_in_executor(self._thread, self._send, batch)
+
+    def close(self) -> None:
+        """End the process."""
+        self._thread.shutdown(wait=False, cancel_futures=True)
+
+    def _send(self, batch: bytes) -> None:
+        # The process may have been killed, and a repeated notice does no harm.
+        answer = self._ask(batch) or self._ask(batch)
+        if not answer:
+            raise ChildProcessError(f"{PROGRAM} has ended")
+        if number := _ERRNO.unpack(answer)[0]:
+            raise OSError(number, os.strerror(number))
+
+    def _ask(self, batch: bytes) -> bytes:
+        """Return the process's answer; nothing if the process has ended."""
+        line = self._line = self._line or self._start()
+        with contextlib.suppress(ConnectionError):
+            line.sendall(batch)
+            if answer := line.recv(_ERRNO.size):
+                return answer
+        self._line = None
+        line.close()
+        os.waitpid(self._pid, 0)
+        return b""
+
+    def _start(self) -> socket.socket:
+        ours, theirs = socket.socketpair()
+        with theirs, on_failure(ours.close):
+            fds = theirs.fileno(), self._fd
+            self._pid = start_process([PROGRAM, *map(str, fds)], fds=fds)
+        return ours
