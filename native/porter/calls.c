@@ -11,6 +11,8 @@
 #include <sys/random.h>
 #include <time.h>
 
+#define LAST_END "/run/ssi/porter.ends"
+
 enum { AGAIN_MS = 20 };
 
 const struct kind *const kinds[KINDS] = {
@@ -27,7 +29,7 @@ struct call *calls;
 struct end *ends;
 int given_fd = -1;
 
-static uint64_t last_end;
+static uint64_t *last_end;	/* shared with holders, and kept for the next porter */
 
 /* Starts the numbers of ends and snapshots above all numbers that an earlier porter used. */
 void begin_calls(void)
@@ -35,8 +37,8 @@ void begin_calls(void)
 	struct timespec now = { 0 };
 
 	(void)clock_gettime(CLOCK_BOOTTIME, &now);
-	last_end = (uint32_t)(now.tv_sec * 10) + (uint32_t)(now.tv_nsec / 100000000);
-	begin_versions(last_end << 32);
+	begin_versions((uint64_t)(now.tv_sec * 10 + now.tv_nsec / 100000000) << 32);
+	last_end = map_file(LAST_END, sizeof(*last_end));
 }
 
 uint64_t make_number(int bits)
@@ -94,7 +96,7 @@ struct end *add_end(struct end like)
 	struct end *end = copy_of(&like, sizeof(like));
 
 	end->next = ends;
-	end->number = like.number ? like.number : ++last_end;
+	end->number = like.number ? like.number : __atomic_add_fetch(last_end, 1, __ATOMIC_RELAXED);
 	ends = end;
 	report_end(FRAME_HELD, end, -1);
 	return end;

@@ -125,6 +125,19 @@ def test_a_read_can_be_cancelled_and_fails_with_its_home(home: Porter, far: Port
 
 
 @confined
+def test_the_next_porter_gives_no_end_an_earlier_number(home: Porter, _far: Porter) -> None:
+    """Another node may still use a number of the killed porter, and must not reach another file."""
+
+    def open_fifo() -> int:
+        return home.call(Kind.FIFO, Operation.OPEN, value=os.O_RDWR, data=pack_name(5)).result
+
+    os.mkfifo("/root/5")
+    earlier = [open_fifo() for _ in range(200)]
+    home.replace()
+    assert open_fifo() > max(earlier) > 0
+
+
+@confined
 def test_a_holder_serves_a_file(home: Porter, far: Porter) -> None:
     end = add_ghost(home, os.open("/file", os.O_RDWR | os.O_CREAT))
     assert far.call(Kind.FILE, Operation.WRITE, owner=1, end=end, data=b"one two").result == 7
