@@ -46,6 +46,8 @@ class Table:
         self._on_change = on_change
         self._known: dict[int, _Known] = {}
         self._asked = 0.0
+        self._spared: dict[int, float] = {}
+        """The time until which a thread does not wait for the nodes again."""
         self._refreshing: asyncio.Task[None] | None = None
 
     @property
@@ -77,17 +79,29 @@ class Table:
         # A cancelled caller must not cancel the request that other callers wait for.
         await asyncio.shield(self._refreshing)
 
-    async def refresh_for(self, pid: int) -> None:
-        """Like `refresh`, but the table then has process `pid`, however young the process is.
+    async def refresh_sparingly(self, thread: int) -> None:
+        """Like `refresh`, but a thread that has waited then goes on for twice as long."""
+        began = time.monotonic()
+        if began < self._spared.get(thread, 0.0):
+            return
+        await self.refresh()
+        now = time.monotonic()
+        self._spared = {one: until for one, until in self._spared.items() if until > now}
+        self._spared[thread] = now + 2 * min(now - began, SILENT_S)
+
+    async def refresh_for(self, pid: int, thread: int) -> None:
+        """Like `refresh_sparingly`, but the table then has process `pid`, however young it is.
 
         A program takes a PID file for stale if /proc lacks the PID.
         """
         while self._refreshing and not self.find(pid):
             await asyncio.shield(self._refreshing)
             await asyncio.sleep(0)  # lets _end_refresh run
-        if not self.find(pid):
+        if self.find(pid):
+            await self.refresh_sparingly(thread)
+        else:
             self._refreshing = self._begin_refresh(pid)
-        await self.refresh()
+            await self.refresh()
 
     def _begin_refresh(self, missed: int) -> asyncio.Task[None]:
         task = asyncio.create_task(self._ask_all(missed))

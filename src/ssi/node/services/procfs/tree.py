@@ -229,7 +229,7 @@ class Tree:
         if self._is_local(pid):
             return self._local(name, 0.0 if pid in self._locator.arriving else SHORT_S)
         if RANGE <= pid <= MAX_PID:
-            await self._table.refresh_for(pid)
+            await self._table.refresh_for(pid, request.pid)
             found = self._table.find(pid)
             # While a body is starting, /proc shows its ghost.
             if found or self._locator.is_ghost(pid):
@@ -246,7 +246,7 @@ class Tree:
             )
         place, node, row = self._find(request.node)
         if not place.name:
-            await self._table.refresh()
+            await self._table.refresh_sparingly(request.pid)
             place, node, row = self._find(request.node)
         entry = self._foreign(place, node, row)
         return fuse.pack_attributes(entry.attributes, entry.attributes_s)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -23,7 +23,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import decode, encode, load
 from ssi.node.base import fuse
 from ssi.node.cluster.ics.server import Call
-from ssi.node.services.procfs import own
+from ssi.node.services.procfs import own, table
 from ssi.node.services.procfs.files import read_file
 from ssi.node.services.procfs.inodes import (
     NAMES,
@@ -313,6 +313,40 @@ def test_other_digits_name_no_process(kind: type[Tree], name: str) -> None:
     tree = kind(Mock(), Mock(), Mock(), Mock(), Mock())
     with pytest.raises(FileNotFoundError):
         asyncio.run(tree.answer(fuse.Request(1, fuse.Op.LOOKUP, fuse.ROOT, 0, 0, name.encode())))
+
+
+@pytest.mark.parametrize("op", [fuse.Op.LOOKUP, fuse.Op.GETATTR])
+def test_a_silent_node_leaves_a_slow_reader_most_of_its_time(monkeypatch, op) -> None:
+    """The reader is like `ps` on a busy node, and looks at a process three times a second."""
+    clock = SimpleNamespace(now_s=100.0, waited_s=0.0, rows=[ROW])
+    monkeypatch.setattr(table, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+
+    async def collect(node, *_):
+        if node == 2:
+            return [], Report(clock.rows, "life", 1, whole=True, gone=[], booted=0.0)
+        clock.now_s += table.SILENT_S
+        clock.waited_s += table.SILENT_S
+        raise TimeoutError
+
+    async def read() -> None:
+        cluster = Mock(node=1, state=Mock(view=Mock(alive=frozenset({1, 2, 3}))))
+        locator = Mock(arriving=(), hidden=[ROW.pid], is_ghost=lambda _: False)
+        tree = Tree(cluster, Mock(collect=collect), locator, Mock(), Mock(notify=AsyncMock()))
+
+        async def look(op, thread):
+            clock.now_s += 1 / 3
+            node = fuse.ROOT if op == fuse.Op.LOOKUP else Place(ROW.pid).node
+            await tree.answer(fuse.Request(1, op, node, 0, thread, b"%d" % ROW.pid))
+
+        await look(fuse.Op.LOOKUP, 7)
+        for _ in range(180):
+            await look(op, 7)
+        assert clock.waited_s < 60
+        clock.rows = []
+        with pytest.raises((ProcessLookupError, FileNotFoundError)):
+            await look(op, 8)
+
+    asyncio.run(read())
 
 
 def test_changes_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
