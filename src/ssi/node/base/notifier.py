@@ -3,6 +3,7 @@
 
 A notice waits for a page or a directory that a request holds, and not even SIGKILL ends that wait.
 So a thread of ssid would keep a killed ssid from exiting, and no ssid would answer the request.
+ssid itself writes only the notices that never wait, such as RESEND.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import logging
 import os
 import socket
 import struct
@@ -17,6 +19,8 @@ from collections.abc import Sequence
 
 from ssi.node.base.processes import start_process
 from ssi.node.base.smallfiles import on_failure
+
+logger = logging.getLogger(__name__)
 
 PROGRAM = "/usr/lib/ssi/notifier"
 
@@ -40,8 +44,9 @@ class Notifier:
         await asyncio.get_running_loop().run_in_executor(self._thread, self._send, batch)
 
     def close(self) -> None:
-        """End the process."""
-        self._thread.shutdown(wait=False, cancel_futures=True)
+        """End the process after the pending batches, without waiting."""
+        self._thread.submit(self._end)
+        self._thread.shutdown(wait=False)
 
     def _send(self, batch: bytes) -> None:
         # The process may have been killed, and a repeated notice does no harm.
@@ -58,10 +63,16 @@ class Notifier:
             line.sendall(batch)
             if answer := line.recv(_ERRNO.size):
                 return answer
-        self._line = None
-        line.close()
-        os.waitpid(self._pid, 0)
+        logger.warning("%s has ended with status %d", PROGRAM, self._end())
         return b""
+
+    def _end(self) -> int:
+        """Close the line, which ends the process; return the exit status."""
+        if self._line is None:
+            return 0
+        self._line.close()
+        self._line = None
+        return os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
 
     def _start(self) -> socket.socket:
         ours, theirs = socket.socketpair()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""ssid is killed while its notice about /proc waits for a lookup that ssid has not answered."""
+"""The notifiers of /proc: ssid is killed while a notifier waits for it, or a notifier is killed."""
 
 from __future__ import annotations
 
