@@ -113,6 +113,16 @@ def test_a_third_node_has_the_pipe_and_dies(trio: Cluster, fifo: str) -> None:
         assert waiting.result() == ""
 
 
+def test_the_home_of_a_removed_fifo_dies(trio: Cluster, fifo: str) -> None:
+    with acting(trio, 1, 3) as [actor, home]:
+        home_at(home, fifo)
+        both = actor.do("open", fifo, os.O_RDWR)
+        home.do("unlink", fifo)
+        trio.crash(3)
+        actor.do("write", both, "after")
+        assert actor.do("read", both, 100) == "after"
+
+
 @pytest.mark.slow
 def test_an_open_waits_on_when_the_pipe_dies(trio: Cluster, fifo: str) -> None:
     with acting(trio, 1, 2, 3) as [one, two, home]:

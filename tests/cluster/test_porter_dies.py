@@ -5,11 +5,19 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 
 import pytest
 
 from support import ipc, queues
-from support.clusters import Cluster, find_porter, run_in_ramdisk, wait_until
+from support.clusters import (
+    FIND_PORTER,
+    Cluster,
+    find_porter,
+    run_in_ramdisk,
+    set_fault,
+    wait_until,
+)
 from support.fifos import Doing, Refused, acting
 
 pytestmark = pytest.mark.reuses
@@ -23,6 +31,26 @@ def kill_porter(cluster: Cluster, node: int) -> None:
         "exec", "-c", str(cluster.number), "--ramdisk", str(node), "--", "kill", "-9", killed
     )
     wait_until(lambda: find_porter(cluster, node) not in {"", killed}, "another porter")
+
+
+# ssid waits at its fault's point, and goes on when the porter is dead.
+KILL_AT_POINT = f"""
+porter=$({FIND_PORTER})
+until [ -e /run/ssi/public/fault.reached ]; do sleep 0.1; done
+kill -9 $porter
+while grep -qs '^State:.[^Z]' /proc/$porter/status; do sleep 0.1; done
+echo go >/run/ssi/public/fault.reached
+"""
+
+
+def crash_and_kill_heirs_porter(cluster: Cluster, point: str) -> None:
+    """Crash node 3, and kill the porter of node 1 at a point of the takeover."""
+    killed, command = find_porter(cluster, 1), shlex.join(["setsid", "sh", "-c", KILL_AT_POINT])
+    run_in_ramdisk(cluster, 1, "rm -f /run/ssi/public/fault.reached")
+    run_in_ramdisk(cluster, 1, f"{command} </dev/null >/dev/null 2>&1 &")
+    set_fault(cluster, 1, f"{point} wait")
+    cluster.crash(3)
+    wait_until(lambda: find_porter(cluster, 1) not in {"", killed}, "another porter")
 
 
 def outcome(doing: Doing) -> object:
@@ -46,6 +74,33 @@ def test_a_fifo(shared: Cluster) -> None:
         reading = reader.do("open", path, os.O_RDONLY)
         home.do("write", writing, "word")
         assert reader.do("read", reading, 10) == "word"
+
+
+def test_a_fifo_whose_heir_loses_its_porter(shared: Cluster) -> None:
+    path = "/root/inherited"
+    shared.run(1, "mkfifo", path)
+    with acting(shared, 1, 2, 3) as [reader, writer, home]:
+        home.do("open", path, os.O_RDWR)
+        waiting = reader.begin("read", reader.do("open", path, os.O_RDWR), 10)
+        waiting.wait_blocked()
+        crash_and_kill_heirs_porter(shared, "fifo-gathering")
+        try:
+            writer.do("write", writer.do("open", path, os.O_WRONLY | os.O_NONBLOCK), "word")
+            assert waiting.result() == "word"
+        finally:
+            shared.restore(1, 2, 3)
+
+
+def test_a_queue_whose_heir_loses_its_porter(shared: Cluster) -> None:
+    with ipc.using(shared, 2, 3) as [actor, home]:
+        queue = home.do("msgget", 0x5516)
+        actor.do("msgsnd", queue, 1, "word")
+        crash_and_kill_heirs_porter(shared, "heir-restoring")
+        try:
+            assert actor.do("msgrcv", queue) == [1, "word"]
+            actor.do("rmid", ipc.QUEUE, queue)
+        finally:
+            shared.restore(1, 2, 3)
 
 
 def test_a_device(shared: Cluster) -> None:

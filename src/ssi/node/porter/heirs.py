@@ -15,13 +15,14 @@ from typing import Annotated, TypeVar, cast
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
+from ssi.node.base import faults
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.objects import Home
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
-from ssi.node.porter.porter import Porter
+from ssi.node.porter.porter import LOST, Porter
 from ssi.node.porter.snapshots import Snapshot, Snapshots
 
 logger = logging.getLogger(__name__)
@@ -161,7 +162,10 @@ class Heirs:
             logger.warning("%s %x was too large for a snapshot", self._name, one.object)
             return None
         restore = Frame(Type.CALL, self._kind, Operation.RESTORE, value=value, data=one.data)
+        faults.hit("heir-restoring")
         made = await self._porter.do_own(restore)
+        if made is LOST:  # only once more: the snapshot may be what ends the porter
+            made = await self._porter.do_own(restore)
         if made.result < 0:
             logger.info("%s %x was not recreated: error %d", self._name, one.object, -made.result)
             return None

@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import collections
 import errno
+import logging
 import os
 from typing import Annotated
 
 from ssi.common.wire import Word
+from ssi.node.base import faults
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -17,11 +19,16 @@ from ssi.node.cluster.state.objects import Table, check_name
 from ssi.node.objects.fifo.homes import Homes
 from ssi.node.porter.frames import Flag, Frame, Kind, Operation, Type
 from ssi.node.porter.opened import Opened, RequestNumber
-from ssi.node.porter.porter import Porter
+from ssi.node.porter.porter import LOST, Porter
 from ssi.node.userland.rootfiles import pack_name, read_name
+
+logger = logging.getLogger(__name__)
 
 GATHERED = 1 << 62
 """Set in the id of an order for an end that was open before."""
+
+NO_END = 2**63 - 1
+"""The number for an end that the heir could not reopen: the porter answers its calls with EIO."""
 
 FLAGS = os.O_ACCMODE | os.O_NONBLOCK
 
@@ -83,12 +90,12 @@ class Pipes:
 
     # -- requests of other nodes -----------------------------------------------------------------
 
-    async def _open(self, node: int, number: int, name: str, flags: int, how: int = 0) -> int:
-        """Return a new end for a node, or a negative errno."""
+    async def _open(self, node: int, number: int, name: str, flags: int, how: int = 0) -> Frame:
+        """Open an end for a node; the result is the end's number, or a negative errno."""
         call = Frame(
             Type.CALL, Kind.FIFO, Operation.OPEN, how, value=flags & FLAGS, data=pack_name(name)
         )
-        return (await self._porter.do(self._porter.owner(node), number, call)).result
+        return await self._porter.do(self._porter.owner(node), number, call)
 
     async def _answer_open(self, request: OpenFifo, call: Call) -> Opened | None:
         name = check_name(Table.FIFO, request.name)
@@ -96,11 +103,14 @@ class Pipes:
             return None
         self._opening[name] += 1
         try:
-            end = await self._open(call.node, request.number, name, request.flags)
+            opened = await self._open(call.node, request.number, name, request.flags)
         finally:
             self._opening -= collections.Counter([name])  # drops a count of 0
             self._homes.release_later(name)
-        return Opened(-errno.ENOENT if end == -errno.ESTALE else end, self._homes.own.boot)
+        if opened is LOST:
+            return None
+        result = -errno.ENOENT if opened.result == -errno.ESTALE else opened.result
+        return Opened(result, self._homes.own.boot)
 
     async def _answer_cancel(self, request: CancelOpen, call: Call) -> None:
         await self._porter.wait_ready()
@@ -128,9 +138,16 @@ class Pipes:
             self._homes.release_later(name)
 
     async def _open_for(self, node: int, name: str) -> list[tuple[int, int]]:
-        ends = []
-        for serial, flags in await self._rpc.ask_or(node, ListEnds(name, self._homes.own.boot), []):
-            end = await self._open(node, GATHERED | serial, name, flags, Flag.STANDS)
-            if end > 0:
-                ends.append((serial, end))
-        return ends
+        """Return a number for each end of a node: an end without one would wait for ever."""
+        ends = await self._rpc.ask_or(node, ListEnds(name, self._homes.own.boot), [])
+        return [(serial, await self._reopen(node, serial, name, flags)) for serial, flags in ends]
+
+    async def _reopen(self, node: int, serial: int, name: str, flags: int) -> int:
+        faults.hit("fifo-gathering")
+        opened = LOST
+        while opened is LOST:
+            opened = await self._open(node, GATHERED | serial, name, flags, Flag.STANDS)
+        if opened.result > 0:
+            return opened.result
+        logger.error("node%d loses an end of FIFO %s: %s", node, name, os.strerror(-opened.result))
+        return NO_END
