@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 
 from ssi.common.errors import NodeLost, ProtocolError
@@ -18,9 +19,16 @@ from ssi.node.cluster.ics.secure import Security
 logger = logging.getLogger(__name__)
 
 REACH_S = 10.0
-"""How long to retry an ssid that does not answer: that ssid may be restarting."""
+"""The time of one attempt to reach an ssid, which all waiting calls share."""
+
+ATTEMPTS = 6
+"""A living node may stand still for half a minute, and its ssid starts slowly on a busy host."""
 
 AGAIN_S = 0.1
+
+
+class _Unreached(Exception):
+    """An attempt has ended without a connection; the text is the last try's error."""
 
 
 class Link:
@@ -45,6 +53,15 @@ class Link:
 
     async def find(self) -> Client:
         """Return the connected client for the node; raises NodeLost."""
+        for _ in range(ATTEMPTS - 1):
+            with contextlib.suppress(_Unreached):
+                return await self._attempt()
+        try:
+            return await self._attempt()
+        except _Unreached as error:
+            raise NodeLost(f"node{self._node} does not answer: {error}") from error
+
+    async def _attempt(self) -> Client:
         self._known.check_alive(self._node)
         if self._open is None:
             self._open = asyncio.get_running_loop().create_future()
@@ -57,6 +74,9 @@ class Link:
         """End all calls to the node, which has died."""
         if self._maintaining:
             self._maintaining.cancel()
+        # A task that is cancelled before its first step does not run at all.
+        if self._open and not self._open.done():
+            self._open.set_exception(NodeLost(f"node{self._node} was lost"))
 
     async def _maintain(self, found: asyncio.Future[Client]) -> None:
         """Connect, and receive answers until the connection ends."""
@@ -74,8 +94,8 @@ class Link:
             finally:
                 connection.close()
                 client.end(loss)
-        except NodeLost as error:
-            loss = error
+        except _Unreached as error:
+            found.set_exception(error)
         finally:
             if self._open is found:
                 self._open = None
@@ -94,7 +114,7 @@ class Link:
                     await asyncio.sleep(AGAIN_S)
         except TimeoutError as error:
             self._complaints.add(f"node{self._node}", said)
-            raise NodeLost(f"node{self._node} does not answer: {said}") from error
+            raise _Unreached(said) from error
 
     async def _try(self) -> Connection:
         own, port = self._known.own.node, self._endpoints.port

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut
 from ssi.common.wire import MAX_LINE, Message
+from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.ics import gate
 from ssi.node.cluster.ics.client import MAX_CALLS
 from ssi.node.cluster.ics.ics import Call, Ping, Request, Stream
@@ -277,6 +278,39 @@ def test_a_restarted_daemon_is_reached_again() -> None:
             await several.start(2)
             assert await waiting is None
             await check_well(several, 2, 1)
+
+    play(run())
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_a_call_outlasts_an_attempt_to_connect(monkeypatch, caplog, dies) -> None:
+    """A new ssid on a busy host starts slowly, and an earlier call may have begun the attempt."""
+    monkeypatch.setattr("ssi.node.cluster.ics.link.REACH_S", 0.3)
+    monkeypatch.setattr("ssi.node.cluster.ics.link.ATTEMPTS", 1000)
+
+    async def run() -> None:
+        async with running(2) as several:
+            await several.stop(2)
+            asking = asyncio.create_task(several.ics[1].ask(2, Ping(), timeout_s=TIMEOUT_S))
+            assert await wait_until(lambda: "node2" in caplog.text, timeout_s=TIMEOUT_S)
+            if dies:
+                several.show(1)
+                with pytest.raises(NodeLost, match=r"node2 (was lost|is not up)"):
+                    await asking
+            else:
+                monkeypatch.setattr("ssi.node.cluster.ics.link.REACH_S", TIMEOUT_S)
+                await several.start(2)
+                await asking
+
+    play(run())
+
+
+def test_a_call_ends_if_its_node_dies_before_the_attempt_begins() -> None:
+    async def run() -> None:
+        async with running(2) as several:
+            asyncio.get_running_loop().call_soon(several.show, 1)
+            with pytest.raises(NodeLost, match="node2 was lost"):
+                await several.ics[1].ask(2, Ping(), timeout_s=TIMEOUT_S)
 
     play(run())
 
@@ -556,6 +590,7 @@ def test_who_answers_wrongly_is_left(
     lines: tuple[bytes, ...], why: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("ssi.node.cluster.ics.link.REACH_S", 0.8)
+    monkeypatch.setattr("ssi.node.cluster.ics.link.ATTEMPTS", 1)
 
     async def run() -> None:
         async with running(2) as several:
