@@ -9,7 +9,7 @@ import signal
 import time
 
 from soak import probes
-from soak.history import FAILED, NODES, OK, Operation
+from soak.history import FAILED, NODES, OK, Operation, steady_time
 from soak.patience import FOR_EVER_S, wait_for_none
 from soak.plan import Step
 from support.clusters import Cluster, run_in_ramdisk
@@ -45,13 +45,13 @@ def change_network(cluster: Cluster, *words: str) -> None:
 
 
 def _stop(cluster: Cluster, node: int) -> Operation:
-    began = time.time()
+    began = steady_time()
     words = "stop", str(cluster.number), str(node), "--json", "-t", f"{FOR_EVER_S:.0f}"
     done = cluster.ssi.try_(*words, timeout_s=2 * FOR_EVER_S)
     has_left = done.status == 0 and not json.loads(done.out)["killed"]
     if node in cluster.nodes():
         cluster.crash(node)
-    return Operation("stop", "host", began, time.time(), OK if has_left else FAILED, str(done))
+    return Operation("stop", "host", began, steady_time(), OK if has_left else FAILED, str(done))
 
 
 def _kill(cluster: Cluster, node: int, daemon: str) -> None:

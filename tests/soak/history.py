@@ -23,6 +23,14 @@ WRONG = "wrong"
 """A success with a wrong result, which no fault admits."""
 
 
+_AHEAD_S = time.time() - time.monotonic()
+
+
+def steady_time() -> float:
+    """Return the host's time as the nodes count it: without a suspend, or a step of the clock."""
+    return _AHEAD_S + time.monotonic()
+
+
 def clock(moment: float) -> str:
     """Return a time of day that can be found in the cluster's logs."""
     return f"{time.strftime('%H:%M:%S', time.localtime(moment))}.{int(moment % 1 * 10)}"

@@ -6,11 +6,10 @@ from __future__ import annotations
 import dataclasses
 import math
 import threading
-import time
 from typing import TextIO
 
 from soak.admission import add_cut_moves
-from soak.history import BEGUN, Fault, Operation, Sample, clock
+from soak.history import BEGUN, Fault, Operation, Sample, clock, steady_time
 
 
 class Journal:
@@ -31,7 +30,7 @@ class Journal:
 
     def say(self, text: str) -> None:
         """Show the run's progress."""
-        self.write(line := f"{clock(time.time())} {text}")
+        self.write(line := f"{clock(steady_time())} {text}")
         print(line, flush=True)  # noqa: T201
 
     def add(self, operation: Operation) -> None:
@@ -61,10 +60,10 @@ class Journal:
         return operations, add_cut_moves(self.faults, operations + unended)
 
     def begin_fault(self, kind: str, node: int) -> None:
-        self.faults.append(Fault(kind, node, time.time()))
+        self.faults.append(Fault(kind, node, steady_time()))
         self.say(f"{kind} of node{node}")
 
     def end_faults(self) -> None:
-        now = time.time()
+        now = steady_time()
         self.faults = [dataclasses.replace(f, ended=min(f.ended, now)) for f in self.faults]
         self.say("recovered")

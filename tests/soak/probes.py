@@ -6,10 +6,9 @@ from __future__ import annotations
 import contextlib
 import json
 import subprocess
-import time
 from collections.abc import Iterator
 
-from soak.history import NODES, Beat, Sample
+from soak.history import NODES, Beat, Sample, steady_time
 from soak.node.places import SHARED, USER
 from soak.patience import FOR_EVER_S, Violation
 from support.clusters import Cluster
@@ -46,7 +45,9 @@ def _run_in_ramdisk(cluster: Cluster, node: int, script: str) -> str:
 def measure(cluster: Cluster, node: int) -> list[Sample]:
     """Return the sizes of a node's ssid and porter, as far as they run."""
     rows = [line.split() for line in _run_in_ramdisk(cluster, node, MEASURE).splitlines()]
-    return [Sample(row[0], node, time.time(), *map(int, row[1:])) for row in rows if len(row) == 4]
+    return [
+        Sample(row[0], node, steady_time(), *map(int, row[1:])) for row in rows if len(row) == 4
+    ]
 
 
 def read_lines(cluster: Cluster, name: str) -> list[str]:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from soak import checks, faults, growth, probes, workers
 from soak.admission import DEATHS, SERVED
-from soak.history import NODES, Sample
+from soak.history import NODES, Sample, steady_time
 from soak.journal import Journal
 from soak.node.main import WORKLOADS
 from soak.node.places import END, USER
@@ -114,14 +114,14 @@ class Run:
             name, seed = f"{node}.{next(self._starts)}", self._settings.seed
             self._workers[node] = workers.NodeWorkers(cluster, self._journal, node, name, seed)
         self._await_pending("move")
-        since = time.time()
+        since = steady_time()
         self._wait(lambda: self._find_silent(since, "address", "published"), "the server answers")
         self._wait(lambda: self._find_stopped_services(since), "both services run")
         self._journal.end_faults()
 
     def _calm(self) -> None:
         """Wait until all that the faults have touched has ended or works, and check the history."""
-        since = time.time()
+        since = steady_time()
         self._await_pending(*WORKLOADS)
         receivers = [f"{name}-in" for name in checks.CHANNELS]
         self._wait(lambda: self._find_silent(since, *receivers), "each receiver gets a word")
@@ -133,7 +133,7 @@ class Run:
         self._check()
 
     def _await_pending(self, *workloads: str) -> None:
-        now = time.time()
+        now = steady_time()
         self._wait(lambda: (
             str(one) for one in self._journal.pending()
             if one.began < now and one.workload in workloads

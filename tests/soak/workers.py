@@ -9,12 +9,11 @@ import socket
 import subprocess
 import tarfile
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 from soak import probes
-from soak.history import WRONG, Operation
+from soak.history import WRONG, Operation, steady_time
 from soak.journal import Journal
 from soak.node import network
 from soak.node.places import LOG, PORT, SHARED, STOP, STOPPED, USER
@@ -85,7 +84,7 @@ class NodeWorkers:
         try:
             return Operation.decode(line)
         except ValueError:  # the workers' standard error
-            return Operation("worker", self.name, time.time(), time.time(), WRONG, repr(line))
+            return Operation("worker", self.name, steady_time(), steady_time(), WRONG, repr(line))
 
     def trim_log(self) -> None:
         """Give the node the memory back that the copied part of the log takes."""

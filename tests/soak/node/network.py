@@ -41,7 +41,7 @@ def use_published_port(worker: Worker, port: int) -> list[str]:
     try:
         return _store(worker, ("127.0.0.1", port))
     except (Failed, ConnectionError) as error:
-        if time.time() - worker.stepped > PASST_S:
+        if worker.now() - worker.stepped > PASST_S:
             raise Refused(f"too slow for passt: {error!r}") from error
         raise
 

@@ -13,7 +13,7 @@ import subprocess
 import time
 from collections.abc import Callable, Sequence
 
-from soak.history import BEGUN, FAILED, NODES, ODD, OK, REFUSED, WRONG, Operation
+from soak.history import BEGUN, FAILED, NODES, ODD, OK, REFUSED, WRONG, Operation, steady_time
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -57,17 +57,18 @@ class Worker:
         self, workload: str, name: str, node: int, seed: object, log: Callable[[Operation], object]
     ) -> None:
         self.workload, self.name, self.node, self._log = workload, name, node, log
+        self.now = time.time if node else steady_time
         self.random = random.Random(f"{seed} {name} {workload}")
         self.nodes: tuple[int, ...] = NODES
         self.target = 0
         self._numbers = itertools.count()
-        self._began = self.stepped = time.time()
+        self._began = self.stepped = self.now()
         self._steps: list[str] = []
         self._odd_refusals: list[str] = []
 
     def perform(self, operation: Callable[[Worker], Sequence[object] | None]) -> bool:
         """Perform and log an operation, which returns its values; tell whether no step failed."""
-        self._began, self._steps, self.nodes = time.time(), [], NODES
+        self._began, self._steps, self.nodes = self.now(), [], NODES
         self._odd_refusals = []
         try:
             values = operation(self) or ()
@@ -83,7 +84,7 @@ class Worker:
         return True
 
     def log(self, outcome: str, text: str = "", values: Sequence[object] = ()) -> None:
-        now, words = time.time(), tuple(map(str, values))
+        now, words = self.now(), tuple(map(str, values))
         self._log(Operation(
             self.workload, self.name, self._began, now, outcome, text, self.nodes, words,
             self.target,
@@ -91,13 +92,13 @@ class Worker:
 
     def received(self, word: str) -> None:
         """Log a receiver's word as an operation of its own."""
-        self._began = time.time()
+        self._began = self.now()
         self.log(OK, values=[word])
 
     def step(self, text: str) -> None:
         """Log the operation's next step, which explains a failure or a hang."""
         self._steps.append(text)
-        self.stepped = time.time()
+        self.stepped = self.now()
         self.log(BEGUN, text)
 
     def word(self) -> str:
