@@ -26,8 +26,10 @@ SOCKET_BUFFER_BYTES = 2 << 20
 SWITCH_BUFFER_BYTES = 256 << 10
 """Of the switch's end. Small: corosync's frames can go ahead only in the switch's own queue."""
 
-ANSWER_DEADLINE_S = 10
-"""The switch answers in microseconds, later on a swapping host. Beyond this, the switch hangs."""
+ANSWER_DEADLINE_S = 60
+"""The switch answers in microseconds, later on a busy host. Beyond this, the switch hangs."""
+MOST_PENDING = 16
+"""Further requests wait unsent: a queue counts against no deadline, and fills no socket."""
 
 # Layout and numbers as in native/switch/switch.c: struct request, struct report, struct counters.
 _REQUEST = struct.Struct("=8I")
@@ -84,6 +86,7 @@ class Switch:
         self._control = control
         self._answers: deque[asyncio.Future[tuple[int, PortStats]]] = deque()
         """For each pending request: an errno, and the counters."""
+        self._room = asyncio.Semaphore(MOST_PENDING)
         self._closed: list[Port] = []
         self._changes = Changes()
         self._lost: SwitchLost | None = None
@@ -211,10 +214,18 @@ class Switch:
     async def _ask(
         self, kind: int, port: Port, *values: int, fd: int | None = None, frame: bytes = b""
     ) -> PortStats:
-        if self._lost:
-            raise self._lost
         fields = [kind, port.kind, port.node, *values]
         request = _REQUEST.pack(*fields, *[0] * (8 - len(fields)))
+        async with self._room:
+            refusal, stats = await self._exchange(request, frame, fd)
+        self._note(kind, port, refusal)
+        return stats
+
+    async def _exchange(
+        self, request: bytes, frame: bytes, fd: int | None
+    ) -> tuple[int, PortStats]:
+        if self._lost:
+            raise self._lost
         try:
             socket.send_fds(self._control, [request, frame], [] if fd is None else [fd])
         except OSError as error:
@@ -223,11 +234,9 @@ class Switch:
         self._answers.append(answer)
         try:
             async with asyncio.timeout(ANSWER_DEADLINE_S):
-                refusal, stats = await answer
+                return await answer
         except TimeoutError as error:
             raise self._lose(f"no answer in {ANSWER_DEADLINE_S} s") from error
-        self._note(kind, port, refusal)
-        return stats
 
     def _note(self, kind: int, port: Port, error: int) -> None:
         """Raise the switch's error, or update the set of ports."""

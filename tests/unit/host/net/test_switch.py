@@ -665,6 +665,31 @@ def test_the_death_of_the_switch_is_told_to_all_who_wait() -> None:
     run(test())
 
 
+def test_requests_may_pile_up_while_the_switch_gets_no_cpu() -> None:
+    async def test() -> None:
+        async with switched(1) as (switch, _):
+            os.kill(switch.pid, signal.SIGSTOP)
+            asking = asyncio.gather(*(switch.stats() for _ in range(5000)))
+            await asyncio.sleep(0)  # each request begins
+            os.kill(switch.pid, signal.SIGCONT)
+            assert [len(ports) for ports in await asking] == [1] * 5000
+
+    run(test())
+
+
+def test_a_switch_that_hangs_is_given_up(monkeypatch) -> None:
+    async def test() -> None:
+        async with switched(1) as (switch, _):
+            monkeypatch.setattr("ssi.host.net.switch.ANSWER_DEADLINE_S", 0.1)
+            os.kill(switch.pid, signal.SIGSTOP)
+            asking = (switch.stats() for _ in range(100))
+            for error in await asyncio.gather(*asking, return_exceptions=True):
+                assert isinstance(error, SwitchLost)
+                assert "no answer" in str(error)
+
+    run(test())
+
+
 def test_no_process_is_left_at_the_end() -> None:
     async def test() -> None:
         async with switched(1) as (switch, _):
