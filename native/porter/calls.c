@@ -31,7 +31,7 @@ int given_fd = -1;
 
 static uint64_t *last_end;	/* shared with holders, and kept for the next porter */
 
-/* Starts the numbers of ends and snapshots above all numbers that an earlier porter used. */
+/* Takes over from an earlier porter: ends and snapshots get higher numbers than that porter's. */
 void begin_calls(void)
 {
 	struct timespec now = { 0 };
@@ -39,6 +39,7 @@ void begin_calls(void)
 	(void)clock_gettime(CLOCK_BOOTTIME, &now);
 	begin_versions((uint64_t)(now.tv_sec * 10 + now.tv_nsec / 100000000) << 32);
 	last_end = map_file(LAST_END, sizeof(*last_end));
+	discard_unfilled();
 }
 
 uint64_t make_number(int bits)

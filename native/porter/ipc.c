@@ -489,7 +489,9 @@ static int64_t make_object(uint64_t object, const struct about *about)
 	};
 	int64_t made = -EPERM;
 
-	if (!set_next(kind_of(object), id_of(object)))
+	if (!control_object(object, IPC_STAT, 0, &outcome))
+		return -EEXIST;
+	if (!begin_filling(KIND_IPC, object, "") || !set_next(kind_of(object), id_of(object)))
 		return -errno;
 	if (become(&creator))
 		made = failing(get_object(&request));
@@ -498,6 +500,12 @@ static int64_t make_object(uint64_t object, const struct about *about)
 		return made;
 	(void)control_object(FRAME_IPC(kind_of(object), made), IPC_RMID, 0, NULL);
 	return -EEXIST;
+}
+
+static void discard(uint64_t object, const char *name)
+{
+	(void)name;
+	(void)control_object(object, IPC_RMID, 0, NULL);
 }
 
 static bool give_permissions(uint64_t object, const struct about *about)
@@ -661,5 +669,5 @@ static void attempt(struct call *call)
 
 const struct kind ipc_kind = {
 	.attempt = attempt, .forget = forget_adjustments, .has_no_owners = true, .note = note, .describe = describe,
-	.restore = restore,
+	.restore = restore, .discard = discard,
 };

@@ -232,6 +232,8 @@ struct kind {
 	/* Recreates an object from its snapshot, read from `from`. Consumes all of `from` if an
 	 * earlier ssid already had the object recreated. */
 	struct outcome (*restore)(const struct call *call, const struct frame_kept *head, struct reader *from);
+	/* Removes an object that `restore` has not filled. */
+	void (*discard)(uint64_t object, const char *name);
 };
 
 /* Returns a system call's result, or the negative errno. */
@@ -351,6 +353,10 @@ bool save(const void *data, size_t length);
 const void *take_saved(struct reader *from, void *to, size_t length);
 /* Gives this porter's snapshots versions above `least`, and above those of the earlier porters. */
 void begin_versions(uint64_t least);
+/* Records the object that `restore` is about to create; false if the record was not written. */
+bool begin_filling(uint8_t kind, uint64_t object, const char *name);
+/* Removes the object that this porter or a killed one has begun to fill, if any. */
+void discard_unfilled(void);
 
 /* Records that another node has a snapshot of an object of this node. */
 void note_copied(uint8_t kind, uint64_t object);

@@ -474,9 +474,16 @@ static void drop_queue(struct queue *queue)
 static int64_t make_queue(uint64_t id, const char *name, const struct about *about, struct reader *from)
 {
 	struct mq_attr attributes = { .mq_maxmsg = about->most, .mq_msgsize = about->size };
-	const int fd = (int)syscall(SYS_mq_open, name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600, &attributes);
+	int fd = (int)open_queue_name(name, O_RDONLY);
 	struct queue *queue = NULL;
 
+	if (fd >= 0) {
+		close(fd);
+		return -EEXIST;
+	}
+	if (!begin_filling(KIND_QUEUE, id, name))
+		return -errno;
+	fd = (int)syscall(SYS_mq_open, name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600, &attributes);
 	if (fd < 0)
 		return -errno;
 	if (!fchown(fd, about->uid, about->gid) && !fchmod(fd, about->mode) && make_messages(fd, about->messages, from))
@@ -488,6 +495,12 @@ static int64_t make_queue(uint64_t id, const char *name, const struct about *abo
 	if (queue)
 		drop_queue(queue);
 	return -EIO;
+}
+
+static void discard(uint64_t object, const char *name)
+{
+	(void)object;
+	(void)syscall(SYS_mq_unlink, name);
 }
 
 /* `value`: whether the queue keeps its name. */
@@ -565,4 +578,5 @@ static void attempt(struct call *call)
 
 const struct kind queue_kind = {
 	.attempt = attempt, .forget = forget, .tidy = tidy_all, .describe = describe, .restore = restore,
+	.discard = discard,
 };

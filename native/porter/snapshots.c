@@ -6,8 +6,11 @@
  */
 #include "calls.h"
 
+#include <limits.h>
+
 #define DIRECTORY "/run/ssi/objects"	/* ssi.node.porter.snapshots reads there */
 #define VERSION "/run/ssi/porter.version"
+#define FILLING "/run/ssi/porter.filling"
 
 enum {
 	HEAR_MS = 5,
@@ -20,6 +23,13 @@ struct kept_answer {
 	uint64_t id, end;
 	int64_t result;
 	uint32_t value, operation;
+};
+
+/* The object that RESTORE is filling. Such an object outlives a killed porter, and looks whole. */
+struct filling {
+	uint64_t object;
+	uint8_t kind;
+	char name[NAME_MAX + 1];
 };
 
 unsigned char saved[MOST_KEPT];
@@ -139,6 +149,24 @@ static size_t describe(uint8_t kind, uint64_t object)
 	return saved_length;
 }
 
+bool begin_filling(uint8_t kind, uint64_t object, const char *name)
+{
+	struct filling filling = { .object = object, .kind = kind };
+	const struct iovec part = { .iov_base = &filling, .iov_len = sizeof(filling) };
+
+	memcpy(filling.name, name, strnlen(name, NAME_MAX));
+	return write_file(FILLING, &part, 1);
+}
+
+void discard_unfilled(void)
+{
+	struct filling filling;
+
+	if (read_file(FILLING, &filling, sizeof(filling)) == (ssize_t)sizeof(filling))
+		kinds[filling.kind]->discard(filling.object, filling.name);
+	(void)unlink(FILLING);
+}
+
 void restore_object(struct call *call)
 {
 	struct reader from = { .at = call->data, .end = call->data + call->length };
@@ -149,7 +177,10 @@ void restore_object(struct call *call)
 		see_version(head.version);
 		made = kinds[call->head.kind]->restore(call, &head, &from);
 	}
-	if (made.result >= 0) {
+	if (made.result < 0) {
+		discard_unfilled();
+	} else {
+		(void)unlink(FILLING);
 		restore_answers(call->head.kind, head.object, &from);
 		note_copied(call->head.kind, head.object);
 		/* The answer carries a snapshot. */

@@ -33,6 +33,7 @@ MAX_PACKET = 1 << 19
 def compile_porter(directory: Path) -> Path:
     """Compile the porter with the sanitizers, for a stock kernel."""
     wrap = "-Wl,--wrap=open_by_handle_at,--wrap=ioctl,--wrap=preadv2,--wrap=pwritev2"
+    wrap += ",--wrap=syscall"
     sources = (*PORTER.sources, Path(__file__).with_name("stock_kernel.c"))
     return sandbox.compile_sanitized(sources, directory / "porter", wrap)
 

@@ -1,20 +1,25 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * Wrappers (ld --wrap) for the calls of a porter that a stock kernel refuses in a user namespace.
+ * Wrappers (ld --wrap) for the calls of a porter that a stock kernel refuses in a user namespace,
+ * and for a kill at a known point.
  */
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
+#include <unistd.h>
 
 #define MQUEUE_SHARE _IO('q', 2)
 
 typedef ssize_t transfer_call(int fd, const struct iovec *parts, int count, off_t offset, int flags);
 
 int __real_ioctl(int fd, unsigned long request, void *argument);
+long __real_syscall(long number, ...);
 transfer_call __real_preadv2, __real_pwritev2;
 
 /* A handle's first word, in decimal, is the file's name. */
@@ -31,6 +36,16 @@ int __wrap_open_by_handle_at(int mount, struct file_handle *handle, int flags)
 int __wrap_ioctl(int fd, unsigned long request, void *argument)
 {
 	return request == MQUEUE_SHARE ? 0 : __real_ioctl(fd, request, argument);
+}
+
+/* The file /kill makes one porter die after its next message. */
+long __wrap_syscall(long number, long a, long b, long c, long d, long e, long f)
+{
+	const long result = __real_syscall(number, a, b, c, d, e, f);
+
+	if ((number == SYS_msgsnd || number == SYS_mq_timedsend) && !result && !unlink("/kill"))
+		raise(SIGKILL);
+	return result;
 }
 
 /* FIFOs lack RWF_NOWAIT, and so do the pipes of older kernels. */

@@ -23,7 +23,7 @@ from ssi.node.porter.frames import FRAME_GHOST, KIND_SHIFT, Flag, Frame, Kind, O
 from support import porters, sandbox
 from support.porters import QUEUE, Porter, pack_caller, pack_fuse, pack_io, pack_name
 
-CREATE, GETVAL, UNDO = 0o1600, 12, 0x1000
+CREATE, NOWAIT, GETVAL, UNDO = 0o1600, 0o4000, 12, 0x1000
 DATA = random.Random(1).randbytes(100_000)
 GHOST = 1 << 20
 """The first end of a ghost; also the handle that leads there."""
@@ -61,9 +61,9 @@ def add_relay(porter: Porter, far: int, handle: int = 0) -> tuple[int, socket.so
     return end, porter.take_socket()
 
 
-def pack_snapshot(number: int) -> bytes:
+def pack_snapshot(number: int, name: bytes = b"") -> bytes:
     """Return the header of an object's snapshot."""
-    return struct.pack("QQII", 1, number, 1, 0)
+    return struct.pack("QQII", 1, number, 1, len(name)) + name
 
 
 def read_all(connection: socket.socket) -> bytes:
@@ -237,6 +237,43 @@ def test_an_heir_restores_a_system_v_queue(_home: Porter, far: Porter) -> None:
     assert far.call(Kind.IPC, Operation.RESTORE, data=snapshot).result == 77
     answer = far.call(Kind.IPC, porters.MSGRCV, end=end, size=99, data=pack_caller())
     assert answer.data == message
+
+
+def restore_with_a_kill(heir: Porter, kind: Kind, snapshot: bytes) -> None:
+    """Kill the porter after the first message, and repeat the call to the next two porters."""
+    Path("/kill").touch()
+    heir.begin(kind, Operation.RESTORE, value=1, data=snapshot)
+    assert heir.socket.recv(1) == b""
+    for _ in range(2):
+        heir.replace()
+        heir.call(kind, Operation.RESTORE, value=1, data=snapshot)
+
+
+@confined
+def test_a_system_v_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: Porter) -> None:
+    about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 3, 16384, 0)
+    messages = b"".join(struct.pack("qII", 1, 1, 0) + text for text in (b"a", b"b", b"c"))
+    restore_with_a_kill(home, Kind.IPC, pack_snapshot(QUEUE | 9) + about + messages)
+    receive = {"end": QUEUE | 9, "size": 9, "value": NOWAIT, "data": pack_caller()}
+    answers = [home.call(Kind.IPC, porters.MSGRCV, **receive) for _ in range(4)]
+    assert [answer.data[8:9] for answer in answers] == [b"a", b"b", b"c", b""]
+
+
+@confined
+def test_a_posix_queue_is_whole_after_a_kill_in_its_restore(home: Porter, _far: Porter) -> None:
+    about = struct.pack("8I", 0o600, 0, 0, 5, 64, 3, 0, 0)
+    messages = b"".join(struct.pack("II", 0, 1) + text for text in (b"a", b"b", b"c"))
+    restore_with_a_kill(home, Kind.QUEUE, pack_snapshot(9, b"q") + about + messages)
+    local = sandbox.call_libc("mq_open", b"/q", os.O_RDONLY)
+    assert os.read(local, 99).split()[0] == b"QSIZE:3"
+
+
+@confined
+def test_a_system_v_queue_that_cannot_be_filled_is_removed(home: Porter, far: Porter) -> None:
+    about = struct.pack("9I", 79, 0o600, 0, 0, 0, 0, 2, 16384, 0)
+    data = pack_snapshot(QUEUE | 9) + about + struct.pack("qII", 1, 0, 0)
+    assert home.call(Kind.IPC, Operation.RESTORE, data=data).result == -errno.EIO
+    assert call_ipc(far, Operation.GET, QUEUE | 79).result == -errno.ENOENT
 
 
 @confined

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The nodes' clocks agree: all nodes follow the init node, which follows its machine's clock.
+"""The nodes' clocks agree: all nodes follow the init node's clock.
 
 A node asks the init node for the time a few times and takes the quickest answer. The node slews its
 own clock, or sets a clock that is far off. The uncertainty is half of the round trip.
