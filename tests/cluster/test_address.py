@@ -222,6 +222,49 @@ def test_datagrams_reach_all_servers(trio: Cluster, at: str) -> None:
             server.communicate()
 
 
+# Listens on one port after another. Names each port to its first client, and goes on when IPVS
+# balances the port.
+OPENS = """
+import pathlib, select, socket, sys
+first, *ports = map(int, sys.argv[1:])
+how = {"family": socket.AF_INET6, "dualstack_ipv6": True, "backlog": 4096}
+servers = [socket.create_server(("", first), **how)]
+print("listens", flush=True)
+line = servers[0].accept()[0]
+for port in ports:
+    servers.append(socket.create_server(("", port), **how))
+    line.send(b"%d" % port)
+    while f":{port:04X} " not in pathlib.Path("/proc/net/ip_vs").read_text():
+        for server in select.select(servers, [], [], 0.1)[0]:
+            server.accept()[0].close()
+line.shutdown(socket.SHUT_WR)
+line.recv(1)
+"""
+
+# Connects at full speed to the port that the server has named last; prints the last port.
+HAMMERS = """
+import select, socket, sys
+line = socket.create_connection((sys.argv[1], int(sys.argv[2])))
+while said := line.recv(4):
+    port = int(said)
+    while not select.select([line], [], [], 0)[0]:
+        socket.create_connection((sys.argv[1], port)).close()
+print(port)
+"""
+
+
+@pytest.mark.parametrize("at", [CLUSTER_ADDRESS, IPV6])
+def test_nobody_is_refused_when_the_balancing_of_a_port_begins(trio: Cluster, at: str) -> None:
+    """The director delivers to its own server before IPVS knows the port."""
+    director = init_node(trio)
+    ports = [str((7200 if at == CLUSTER_ADDRESS else 7220) + one) for one in range(9)]
+    with trio.start(director, "python3", "-c", OPENS, *ports) as server:
+        assert server.stdout
+        assert server.stdout.readline() == b"listens\n"
+        client = trio.try_run(director % 3 + 1, "python3", "-c", HAMMERS, at, ports[0])
+    assert (client.err, client.out.strip()) == ("", ports[-1])
+
+
 def test_the_director_remembers_an_idle_connection_for_hours(trio: Cluster) -> None:
     with serving(trio, 7250, 3), keeping(trio, 2, 7250, 1):
         rows = map(str.split, trio.run(init_node(trio), "cat", "/proc/net/ip_vs_conn").splitlines())

@@ -26,8 +26,8 @@ _NOT_PREFERRED = struct.pack("=IIII", 0, 0xFFFFFFFF, 0, 0)
 # of routes and rules,
 _ROUTE = struct.Struct("=BBBBBBBBI")
 _TARGET, _SOURCE, _OUT, _GATEWAY, _FROM, _TABLE = 1, 2, 4, 5, 7, 15
-_DEVICE, _PREFERENCE, _MARK = 3, 6, 10
-_NAMED, _BY_DAEMON, _TO_TABLE = 252, 4, 1
+_DEVICE, _PREFERENCE, _MARK, _PROTOCOL = 3, 6, 10, 22
+_NAMED, _BY_DAEMON, _TO_TABLE, _BLACKHOLE = 252, 4, 1, 6
 _ANYWHERE, _ON_LINK, _HERE, _WHEREVER = 0, 253, 254, 255
 _UNICAST, _OF_NODE = 1, 2
 # of neighbours.
@@ -55,24 +55,28 @@ class Rule(Value):
 
     preference: int
     table: int
+    """0: the rule drops the packets."""
     is_ipv6: bool
     source: str = ""
     target: str = ""
     """Matches packets that this node itself sends."""
     mark: int = 0
     """Matches packets that have this mark."""
+    protocol: int = 0
 
     def pack(self) -> bytes:
         """Return the rule as a message."""
         lengths = (8 * len(pack(end)) if end else 0 for end in (self.target, self.source))
         family = socket.AF_INET6 if self.is_ipv6 else socket.AF_INET
+        action = _TO_TABLE if self.table else _BLACKHOLE
         return (
-            _ROUTE.pack(family, *lengths, 0, _NAMED, 0, 0, _TO_TABLE, 0)
+            _ROUTE.pack(family, *lengths, 0, _NAMED, 0, 0, action, 0)
             + _number(_TABLE, self.table) + _number(_PREFERENCE, self.preference)
             + (attribute(_TARGET, pack(self.target)) if self.target else b"")
             + (attribute(_SOURCE, pack(self.source)) if self.source else b"")
             + (attribute(_DEVICE, b"lo\0") if self.target else b"")
             + (_number(_MARK, self.mark) if self.mark else b"")
+            + (attribute(_PROTOCOL, bytes([self.protocol])) if self.protocol else b"")
         )  # fmt: skip
 
 

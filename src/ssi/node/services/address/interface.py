@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import struct
+from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common import addresses
@@ -23,6 +24,9 @@ TO_ADDRESS, FROM_ADDRESS = 500, 1010
 """Rules by their preference, and tables. ssid moves the kernel's own rule for local addresses
 behind the first: with that rule in front a node would reach only itself at the cluster's
 addresses."""
+
+NO_ICMP = 300
+"""The preference of the rule that drops ICMP from an address: before all other rules."""
 
 _ANNOUNCE = struct.Struct(">6s6sH8s6s4s6s4s")
 _ARP = 0x0806
@@ -89,6 +93,8 @@ class Place:
             Rule(TO_ADDRESS, TO_ADDRESS, is_ipv6(address), target=address),
             Rule(FROM_ADDRESS, FROM_ADDRESS, is_ipv6(address), source=address),
         )
+        icmp = socket.IPPROTO_ICMPV6 if is_ipv6(address) else socket.IPPROTO_ICMP
+        self._no_icmp = Rule(NO_ICMP, 0, is_ipv6(address), source=address, protocol=icmp)
 
     def receive(self) -> None:
         """Receive for the address from now on."""
@@ -105,7 +111,7 @@ class Place:
     def give_up(self) -> None:
         """Remove the address from this node."""
         with Routes() as line:
-            for rule in self._rules:
+            for rule in (*self._rules, self._no_icmp):
                 line.delete_rule(rule)
             line.delete_route(self._address, TO_ADDRESS)
             for device in LOOPBACK, self._interface:
@@ -120,6 +126,17 @@ class Place:
             line.set_route(self._address, self._interface, TO_ADDRESS, source=own, here=here)
             for rule in self._rules:
                 line.add_rule(rule)
+            line.delete_rule(self._no_icmp)  # a killed ssid may have left the rule
+
+    @contextlib.contextmanager
+    def dropping_icmp(self) -> Iterator[None]:
+        """Send no ICMP from the address within the context."""
+        with Routes() as line:
+            line.add_rule(self._no_icmp)
+            try:
+                yield
+            finally:
+                line.delete_rule(self._no_icmp)
 
     def announce(self) -> None:
         """Announce to all nodes that the address is here.

@@ -150,8 +150,12 @@ class Served:
                 self._ipvs.remove(port)
             return
         if now is None:
-            self._ipvs.add(port)
-            now = {}
+            # IPVS refuses a port without nodes by ICMP, although this node's own server may have
+            # clients already. Without that answer a client repeats its SYN.
+            with self.place.dropping_icmp():
+                self._ipvs.add(port)
+                self._route(port, {}, weights)
+            return
         for node, weight in weights.items():
             if node not in now or now[node].weight != weight:
                 self._ipvs.route(port, node, weight)
