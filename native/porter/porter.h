@@ -355,6 +355,8 @@ const void *take_saved(struct reader *from, void *to, size_t length);
 void begin_versions(uint64_t least);
 /* Records the object that `restore` is about to create; false if the record was not written. */
 bool begin_filling(uint8_t kind, uint64_t object, const char *name);
+/* Clears that record: the object is whole, or was not created. */
+void end_filling(void);
 /* Removes the object that this porter or a killed one has begun to fill, if any. */
 void discard_unfilled(void);
 

@@ -484,8 +484,12 @@ static int64_t make_queue(uint64_t id, const char *name, const struct about *abo
 	if (!begin_filling(KIND_QUEUE, id, name))
 		return -errno;
 	fd = (int)syscall(SYS_mq_open, name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600, &attributes);
-	if (fd < 0)
-		return -errno;
+	if (fd < 0) {
+		const int error = errno;
+
+		end_filling();	/* the name may be another queue's by now */
+		return -error;
+	}
 	if (!fchown(fd, about->uid, about->gid) && !fchmod(fd, about->mode) && make_messages(fd, about->messages, from))
 		queue = add_queue(fd, id, name);
 	close(fd);

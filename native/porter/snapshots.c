@@ -158,13 +158,18 @@ bool begin_filling(uint8_t kind, uint64_t object, const char *name)
 	return write_file(FILLING, &part, 1);
 }
 
+void end_filling(void)
+{
+	(void)unlink(FILLING);
+}
+
 void discard_unfilled(void)
 {
 	struct filling filling;
 
 	if (read_file(FILLING, &filling, sizeof(filling)) == (ssize_t)sizeof(filling))
 		kinds[filling.kind]->discard(filling.object, filling.name);
-	(void)unlink(FILLING);
+	end_filling();
 }
 
 void restore_object(struct call *call)
@@ -180,7 +185,7 @@ void restore_object(struct call *call)
 	if (made.result < 0) {
 		discard_unfilled();
 	} else {
-		(void)unlink(FILLING);
+		end_filling();
 		restore_answers(call->head.kind, head.object, &from);
 		note_copied(call->head.kind, head.object);
 		/* The answer carries a snapshot. */
