@@ -12,9 +12,9 @@ from soak.history import Fault, Sample, clock
 WARM_UP_KB = 15_000
 """The most that a daemon may gain by loading modules and filling caches."""
 TREND_S = 60 * 60
-"""A daemon that has run for so long is warm after the first quarter: its caches fill slowly."""
-TREND_KB = 500
-"""A leak raises the lowest size by more than this from each quarter to the next."""
+"""A daemon that has run for so long is warm in the second half: ssid's heap takes 28 minutes."""
+TREND_KB = 300
+"""A leak raises the lowest size by more than this from each sixth of a life to the next."""
 SPARE_DESCRIPTORS = 20
 """Connections to other nodes, and devices, which a daemon opens at their first use and keeps."""
 
@@ -31,9 +31,10 @@ def split_lives(samples: Iterable[Sample], faults: Sequence[Fault]) -> list[list
 
 
 def list_lows(life: Sequence[Sample]) -> list[int]:
-    """Return the lowest size in each quarter of a life."""
-    cuts = itertools.pairwise(len(life) * quarter // 4 for quarter in range(5))
-    return [min(one.kilobytes for one in life[start:end]) for start, end in cuts if start < end]
+    """Return the lowest size in each sixth of a life's time that has samples."""
+    start, length_s = life[0].moment, life[-1].moment - life[0].moment
+    sixths = itertools.groupby(life, lambda one: min(5, 6 * (one.moment - start) // length_s))
+    return [min(one.kilobytes for one in some) for _, some in sixths]
 
 
 def check_restarts(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator[str]:
@@ -56,9 +57,9 @@ def check_memory(samples: Iterable[Sample], faults: Sequence[Fault]) -> Iterator
         if last.kilobytes > first.kilobytes + WARM_UP_KB:
             yield f"{name} has grown from {first.kilobytes} to {last.kilobytes} KB"
         elif last.moment - first.moment >= TREND_S and len(life) >= 8:
-            lows = list_lows(life)[1:]
+            lows = list_lows(life)[-3:]
             if all(later > low + TREND_KB for low, later in itertools.pairwise(lows)):
-                yield f"{name} grows steadily: at least {lows} KB in the last three quarters"
+                yield f"{name} grows steadily: at least {lows} KB in the last three sixths"
 
 
 def check_descriptors(before: Iterable[Sample], after: Iterable[Sample]) -> Iterator[str]:

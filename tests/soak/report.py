@@ -36,7 +36,7 @@ def summarize(settings: Settings, journal: Journal) -> Iterator[str]:
         first, last = life[0], life[-1]
         yield (
             f"{daemon} of node{node}, longest life, {(last.moment - first.moment) / 60:.1f} min: "
-            f"{first.kilobytes} to {last.kilobytes} KB (lows by quarter: {list_lows(life)}), "
+            f"{first.kilobytes} to {last.kilobytes} KB (lows by sixth: {list_lows(life)}), "
             f"{first.descriptors} to {last.descriptors} descriptors"
         )
 

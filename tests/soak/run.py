@@ -19,6 +19,9 @@ from soak.patience import Violation, require, wait_for_none
 from soak.plan import Step, plan_rounds
 from support.clusters import Cluster
 
+SAMPLE_S = 20
+"""The interval of the samples in a calm: a single sample may meet the buffer of a move."""
+
 
 @dataclasses.dataclass(frozen=True)
 class Settings:
@@ -36,6 +39,7 @@ class Run:
         self._workers: dict[int, workers.NodeWorkers] = {}
         self._starts = itertools.count(1)
         self._judged = 0
+        self._is_calm = False
 
     def perform(self) -> None:
         """Carry out the run; raises Violation."""
@@ -76,6 +80,8 @@ class Run:
             operations, active = self._journal.snapshot()
             require(checks.check_outcomes(operations[self._judged :], active))
             self._judged = len(operations)
+            if self._is_calm and steady_time() > self._journal.samples[-1].moment + SAMPLE_S:
+                self._measure()
             return missing()
 
         wait_for_none(look, what)
@@ -121,7 +127,7 @@ class Run:
 
     def _calm(self) -> None:
         """Wait until all that the faults have touched has ended or works, and check the history."""
-        since = steady_time()
+        since, self._is_calm = steady_time(), True
         self._await_pending(*WORKLOADS)
         receivers = [f"{name}-in" for name in checks.CHANNELS]
         self._wait(lambda: self._find_silent(since, *receivers), "each receiver gets a word")
@@ -129,6 +135,7 @@ class Run:
             self._wait(lambda: probes.find_incomplete_halves(self._cluster), "the mirror is whole")
         for one in self._workers.values():
             one.trim_log()
+        self._is_calm = False
         self._measure()
         self._check()
 

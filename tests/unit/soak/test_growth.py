@@ -22,6 +22,10 @@ def sample(minute, kilobytes=24_000, pid=70, descriptors=55):
         pytest.param(lambda m: 24_000 + 500 * min(m, 20), 80, 0, id="a warm-up"),
         pytest.param(lambda m: 24_000 + 1500 * m, 10, 0, id="a warm-up under way"),
         pytest.param(lambda m: 24_000 + 9000 * (m > 50), 80, 0, id="one step"),
+        pytest.param(lambda m: 24_000 + 33 * m, 62, 1, id="2 MB in an hour"),
+        pytest.param(
+            lambda m: 24_000 + 100 * min(m, 28) + 940 * (m > 35), 62, 0, id="a warm-up, then a step"
+        ),
     ],
 )
 def test_memory(size, minutes, count):
