@@ -12,7 +12,7 @@ from soak.history import Fault, Sample, clock
 WARM_UP_KB = 15_000
 """The most that a daemon may gain by loading modules and filling caches."""
 TREND_S = 60 * 60
-"""A daemon that has run for so long is warm in the second half: ssid's heap takes 28 minutes."""
+"""From this age on, the second half of a daemon's life is judged: the first half fills caches."""
 TREND_KB = 300
 """A leak raises the lowest size by more than this from each sixth of a life to the next."""
 SPARE_DESCRIPTORS = 20

@@ -62,8 +62,8 @@ class Run:
             self._check_files()
         self._wait(lambda: probes.find_leftovers(self._cluster), "nothing is left")
         self._wait(lambda: growth.check_descriptors(idle, self._sample()), "descriptors are closed")
-        self._measure()
-        self._check()
+        # The sizes of idle daemons are smaller, and would hide a leak.
+        self._check(*self._sample())
         # A refusal harms nothing, and so does not end the run early.
         require(checks.check_refusals(*self._journal.snapshot()))
 
@@ -168,21 +168,22 @@ class Run:
     # -- checks --------------------------------------------------------------------------------
 
     def _sample(self) -> list[Sample]:
-        return [one for node in NODES for one in probes.measure(self._cluster, node)]
+        samples = [one for node in NODES for one in probes.measure(self._cluster, node)]
+        if len(samples) != 2 * len(NODES):
+            raise Violation(f"a node lacks its ssid or its porter: {samples}")
+        return samples
 
     def _measure(self) -> None:
         samples = self._sample()
-        if len(samples) != 2 * len(NODES):
-            raise Violation(f"a node lacks its ssid or its porter: {samples}")
         self._journal.samples += samples
         for one in samples:
             self._journal.write(one)
 
-    def _check(self) -> None:
+    def _check(self, *idle: Sample) -> None:
         operations, active = self._journal.snapshot()
         require(itertools.chain(
             checks.check_operations(operations, active),
-            growth.check_restarts(self._journal.samples, active),
+            growth.check_restarts([*self._journal.samples, *idle], active),
             growth.check_memory(self._journal.samples, active),
         ))  # fmt: skip
 
