@@ -101,7 +101,8 @@ def stop(number, frame):
     sys.exit(5)
 signal.signal(signal.SIGINT, stop)
 print("here", flush=True)
-time.sleep(100)
+for _ in range(100):  # Python notices a signal that came just before a sleep only after the sleep
+    time.sleep(1)
 """)  # fmt: skip
     assert waiting.stdout is not None
     assert waiting.stdout.readline() == b"here\n"

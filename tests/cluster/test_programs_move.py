@@ -550,19 +550,19 @@ def test_a_job_in_the_foreground_as_a_group(trio: Cluster, shell: Terminal) -> N
 
 
 # A session leader with a terminal of its own, which another process serves. The leader describes
-# itself at each line.
+# itself at each line, and prints its stack at SIGINT. A handler in Python would not do: if the
+# signal comes just before `read`, that handler runs only after the next line.
 LEADER = """\
-import os, pty, select, signal, sys
+import faulthandler, os, pty, select, signal, sys
 pid, master = pty.fork()
 if pid == 0:
-    signal.signal(signal.SIGINT, lambda *_: os.write(1, b"interrupted\\r\\n"))
+    faulthandler.register(signal.SIGINT, all_threads=False)
     signal.signal(signal.SIGHUP, lambda *_: os._exit(7))
     print("leader", os.getpid(), flush=True)
     while line := sys.stdin.readline():
         leads = os.getsid(0) == os.getpgrp() == os.getpid() == os.tcgetpgrp(0)
         with open("/dev/tty", "w") as terminal:
             print("line", line.strip(), os.uname().nodename, leads, file=terminal)
-        print("ever", flush=True)
 ended = ""
 while not ended:
     for fd in select.select([0, master], [], [])[0]:
@@ -596,5 +596,5 @@ def test_who_leads_a_session(trio: Cluster, last: int, what: str) -> None:
 
 
 def count_interrupts(worker: Worker) -> int:
-    """Return how often the program has reported SIGINT."""
-    return sum(line.endswith("interrupted") for line in worker.lines)
+    """Return how often the program has reported SIGINT: its stack has one frame."""
+    return sum("  File " in line for line in worker.lines)
