@@ -19,7 +19,8 @@ SLEEP = render_sleep()
 
 # Says where it runs, then answers each line with its length and where it is by then.
 ECHO = """\
-import os, sys
+import os, signal, sys
+signal.signal(signal.SIGINT, signal.SIG_DFL)
 print(os.getpid(), os.uname().nodename, flush=True)
 for line in sys.stdin:
     print(len(line) - 1, os.uname().nodename, flush=True)
@@ -215,7 +216,6 @@ def test_where_its_output_goes_and_ctrl_c(trio: Cluster, shell: Terminal) -> Non
         lambda: trio.try_run(1, "cat", "/root/job.out").out == "5 node1\n", "it has answered"
     )
     shell.type("\x03")
-    shell.expect("KeyboardInterrupt")
     shell.expect(PROMPT)
     assert shell.run("echo $?") == "130\n"
     assert trio.run(1, "cat", "/root/job.out") == "5 node1\n"

@@ -24,7 +24,8 @@ PROMPT = r"root@node1:[^ ]*# "
 
 # Says where it runs, then answers each line with its length and where it is by then.
 ECHO = """\
-import os, sys
+import os, signal, sys
+signal.signal(signal.SIGINT, signal.SIG_DFL)
 print(os.getpid(), os.uname().nodename, flush=True)
 for line in sys.stdin:
     print(len(line) - 1, os.uname().nodename, flush=True)
@@ -89,7 +90,6 @@ def test_on_and_home(trio: Cluster, shell: Terminal) -> None:
     shell.type("x\r")  # bash prints the command before the job has the terminal
     shell.expect("1 node1\r\n")
     shell.type("\x03")
-    shell.expect("KeyboardInterrupt")
     shell.expect(PROMPT)
     assert shell.run("echo $?") == "130\n"
 

@@ -495,6 +495,7 @@ import os, signal, sys, threading
 def hear():
     while signal.sigwait({signal.SIGCONT}):
         os.write(1, b"again\\n")
+signal.signal(signal.SIGINT, signal.SIG_DFL)
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCONT})
 threading.Thread(target=hear, daemon=True).start()
 print("begun on", os.uname().nodename, flush=True)
