@@ -56,6 +56,12 @@ class BuildError(SsiError):
     code = "build"
 
 
+class Busy(SsiError):
+    """The request is refused for a reason that may pass."""
+
+    code = "busy"
+
+
 class ProtocolError(SsiError):
     """The data received on a socket is not a message of the protocol."""
 
@@ -64,5 +70,5 @@ class ProtocolError(SsiError):
 
 WIRE_ERRORS: dict[str, type[SsiError]] = {
     kind.code: kind
-    for kind in (SsiError, UsageError, NodeLost, TimedOut, BuildError, ProtocolError)
+    for kind in (SsiError, UsageError, NodeLost, TimedOut, BuildError, Busy, ProtocolError)
 }

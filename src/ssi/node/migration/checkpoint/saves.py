@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.common.errors import ProtocolError
+from ssi.common.errors import Busy, ProtocolError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Caller, Pid, read_caller
 from ssi.node.base.processes import read_status
@@ -38,7 +38,13 @@ from ssi.node.migration.files.belongings import Belongings
 from ssi.node.migration.memory import capacity, transfer
 from ssi.node.migration.memory.pagers import count_pages
 from ssi.node.migration.move.dumps import STAYS, Dump, Dumps
-from ssi.node.migration.obstacles.obstacles import ListObstacles, Obstacles, ask_about
+from ssi.node.migration.obstacles.obstacles import (
+    LOOK_AGAIN_S,
+    LOOKS,
+    ListObstacles,
+    Obstacles,
+    ask_about,
+)
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Reply
 from ssi.node.process.location import Locator
@@ -148,6 +154,20 @@ class Saves:
     @contextlib.asynccontextmanager
     async def take(self, pid: int, caller: Caller, *, hold: bool) -> AsyncIterator[Taken]:
         """Fetch the images of a process, with `hold` held until the end; raises SsiError."""
+        async with contextlib.AsyncExitStack() as stack:
+            for look in range(1, LOOKS + 1):
+                try:
+                    taken = await stack.enter_async_context(self._take(pid, caller, hold=hold))
+                except Busy:
+                    if look == LOOKS:
+                        raise
+                    await asyncio.sleep(LOOK_AGAIN_S)
+                else:
+                    yield taken
+                    return
+
+    @contextlib.asynccontextmanager
+    async def _take(self, pid: int, caller: Caller, *, hold: bool) -> AsyncIterator[Taken]:
         node = await self._foreign.find(pid)
         if node is None:
             raise CannotMove(f"there is no process {pid}", number=errno.ESRCH)
@@ -185,6 +205,8 @@ class Saves:
         except ProcessLookupError as error:
             raise CannotMove(f"there is no process {pid}", number=errno.ESRCH) from error
         except CannotMove as error:
+            if error.number == errno.EBUSY:
+                raise Busy(f"{pid}: {error}") from error
             raise CannotMove(f"{pid}: {error}", number=error.number) from error
 
     async def _save(self, request: Save, call: Call) -> None:

@@ -32,7 +32,13 @@ from ssi.node.migration.move.descriptors import Files, find_shared
 from ssi.node.migration.move.dumps import DIRECTORY, STAYS, Dumps
 from ssi.node.migration.move.handover import Handover
 from ssi.node.migration.obstacles import threads
-from ssi.node.migration.obstacles.obstacles import Obstacles, check_right, raise_refusal
+from ssi.node.migration.obstacles.obstacles import (
+    LOOK_AGAIN_S,
+    LOOKS,
+    Obstacles,
+    check_right,
+    raise_refusal,
+)
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.process.family import Family, list_children
 from ssi.node.process.foreign import Foreign
@@ -225,12 +231,18 @@ class Departures:
 
     async def _inspect(self, departure: Departure) -> None:
         """Look for obstacles to the move; raises CannotMove, ProcessLookupError."""
-        if before := await self._obstacles.find(departure.pid):
+        found = await self._obstacles.find(departure.pid)
+        lasting = set(found)
+        if found:
             await _wait_executed(departure.pid)
-            found = await self._obstacles.find(departure.pid)
-            # A running process may have a new child at each look: the frozen process decides.
-            if set(found) & set(before):
-                raise CannotMove("; ".join(found), number=errno.EBUSY)
+        for _ in range(LOOKS - 1):
+            if lasting:
+                await asyncio.sleep(LOOK_AGAIN_S)
+                found = await self._obstacles.find(departure.pid)
+                # A running process may have a new child at each look: the frozen process decides.
+                lasting &= set(found)
+        if lasting:
+            raise CannotMove("; ".join(found), number=errno.EBUSY)
         self._handover.check_parent(departure)
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.

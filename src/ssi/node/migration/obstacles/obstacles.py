@@ -60,6 +60,9 @@ STILL_S = 5
 MOST = 20
 """No more reasons than a person reads, and a message takes."""
 MAX_INSPECTIONS = 10
+LOOKS, LOOK_AGAIN_S = 4, 0.3
+"""ssid refuses a process after so many looks, so far apart. An obstacle may pass: each call of
+libssi, for example, opens a Unix socket for a moment."""
 NAMESPACES = {
     "mnt": "mount", "net": "network", "user": "user", "pid": "PID", "pid_for_children": "PID",
     "ipc": "IPC", "uts": "UTS",
