@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 
 import pytest
@@ -389,6 +390,67 @@ def test_a_new_client_has_the_port_of_a_connection_that_moved(trio: Cluster, pla
     with serving(trio, first, 7014 + place) as pid:
         words = CLUSTER_ADDRESS, str(7014 + place), pid, str(second), str(third)
         assert trio.python(second, SAME_PORT, *words) == f"on node{second}\non node{third}\n"
+
+
+# Connects from port 20000 at each line of its input, and ends that connection at the next line.
+FROM_ONE_PORT = """
+import socket, sys, time
+address = sys.argv[1], int(sys.argv[2])
+print("ready", flush=True)
+while sys.stdin.readline():
+    deadline = time.monotonic() + 30
+    while True:
+        line = socket.socket()
+        line.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        line.bind(("", 20000))
+        if not line.connect_ex(address):
+            break
+        line.close()
+        assert time.monotonic() < deadline, "refused"
+        time.sleep(0.005)
+    print("connected", flush=True)
+    sys.stdin.readline()
+    line.sendall(b"on\\n")
+    said = line.recv(100)
+    line.shutdown(socket.SHUT_WR)
+    assert not line.recv(100)
+    line.close()
+    print(said.decode(), end="", flush=True)
+"""
+
+
+@pytest.mark.parametrize("event", ["move", pytest.param("takeover", marks=pytest.mark.slow)])
+def test_a_new_client_has_the_port_of_a_connection_without_a_listener(
+    trio: Cluster, event: str
+) -> None:
+    """The director learns of a connection whose port is not in its table."""
+    director = int(trio.nodes()[1]["init_node"])
+    second, third = sorted({1, 2, 3} - {director})
+    port = 7040 + (event == "takeover")
+    with trio.start(third, *PYTHON, FROM_ONE_PORT, CLUSTER_ADDRESS, str(port)) as client:
+
+        def go_on() -> str:
+            os.write(client.stdin.fileno(), b"\n")
+            return read_line(client)
+
+        assert read_line(client) == "ready"
+        os.write(client.stdin.fileno(), b"\n")
+        with trio.start(director if event == "move" else third, *PYTHON, ECHOES, str(port)) as old:
+            pid = read_line(old)
+            assert read_line(client) == "connected"
+            if event == "move":
+                trio.run(second, "migrate", str(third), pid)
+            else:
+                # The director gives the node the weight 0; the other nodes remove the port.
+                listed = f"grep -q ':{port:04X} *Route *[1-9]' /proc/net/ip_vs"
+                for node in director, second, third:
+                    trio.run(node, "sh", "-c", f"while {listed}; do sleep 0.1; done")
+                trio.crash(director)
+            assert go_on() == "on"
+        trio.restore(1, 2, 3)
+        with serving(trio, second, port):
+            assert go_on() == "connected"
+            assert go_on() == f"on node{second}"
 
 
 @pytest.mark.slow

@@ -108,7 +108,7 @@ class Connections:
         """The waits for sources that still route the ports of a process here."""
         self.leftovers = Leftovers(self._packets, cluster, rpc, ics)
         self.on_listening: Callable[[], None] = lambda: None
-        """Is called when a process that listens has come here, or left."""
+        """Is called when a process that listens has come here, begins to leave, or has left."""
         ics.serve(
             RouteAtHome.answered_by(self._answer_route), WaitOpened.answered_by(self._answer_opened)
         )
@@ -176,6 +176,7 @@ class Connections:
         Moving(ports=ports, pid=pid).save(move)
         async with self._opening:
             self._change({Map.BEGINNING: _mark_ports(ports, HELD)})
+        self.on_listening()  # the director may not know of a new server yet
 
         def count() -> int:
             return _count_waiting(pid, ports, Protocol.TCP)

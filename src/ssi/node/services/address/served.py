@@ -66,11 +66,11 @@ class Served:
         """Leave everything as it is."""
         self._ipvs.close()
 
-    def receive(self, connections: Sequence[tuple[bytes, int]]) -> None:
+    async def receive(self, connections: Sequence[tuple[bytes, int]]) -> None:
         """Receive for the address from now on, given the existing connections and their nodes."""
         self._ipvs.extend_timeout()
         # The connections come first: the kernel refuses packets of an unknown connection.
-        self._ipvs.add_connections(self._interface, connections)
+        await self._add_connections(connections, Protocol.TCP)
         self.place.receive()
         self.receives = True
 
@@ -98,19 +98,30 @@ class Served:
         """Route each of these connections to its node, and wait until the kernel does so."""
         if not connections:
             return
-        # The kernel ties a connection only to a node in the table. Without that tie, a later
-        # client with the same port would be routed to the node even if no server is there.
-        table = self._ipvs.read()
-        ends = {(PORTS.unpack(one[-PORTS.size :])[1], node) for one, node in connections}
-        for number, node in ends:
-            if (port := Port(protocol, number)) in table and node not in table[port]:
-                self._ipvs.route(port, node, 0)
+        self._add_dests({
+            (Port(protocol, PORTS.unpack(one[-PORTS.size :])[1]), node) for one, node in connections
+        })  # fmt: skip
         self._ipvs.add_connections(self._interface, connections, protocol)
         wanted = set(connections)
         await wait_until(
             lambda: wanted <= read_connections(self._address, protocol).items(),
             timeout_s=KNOWN_S, step_s=AT_ONCE_S,
         )  # fmt: skip
+
+    def _add_dests(self, ends: Set[tuple[Port, int]]) -> None:
+        """Put these ports and nodes into the table, without changing where new clients go.
+
+        The kernel ties a connection only to a node in the table. Without that tie, a later client
+        with the same port would be routed to the node even if no server is there.
+        """
+        table = self._ipvs.read()
+        for port, node in ends:
+            if port not in table:
+                # The clients of a port that IPVS does not know reach the director's own server.
+                self._route(port, None, {self._node: WEIGHT})
+                table[port] = {self._node: Dest(WEIGHT)}
+            if node not in table[port]:
+                self._ipvs.route(port, node, 0)
 
     def list_stranded(self, living: Set[int]) -> list[bytes]:
         """Return the TCP connections that are routed to dead nodes."""

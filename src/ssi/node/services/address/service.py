@@ -221,7 +221,7 @@ class ClusterAddress:
         found = await asyncio.gather(*map(self._find_connections, new))
         for address, connections in zip(new, found, strict=True):
             with self._alone(address):
-                self._served[address].receive(connections)
+                await self._served[address].receive(connections)
         if new or gone:
             self._host.send(Director(list(wanted)))
             logger.info("this node receives for %s", ", ".join(wanted))
