@@ -10,7 +10,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
-from support.programs import render_sleep
+from support.programs import render_sleep, start_with_passing_obstacle
 from support.terminal import PASSWORD, Terminal, attached
 
 PROMPT = r"root@node1:[^ ]*# "
@@ -336,26 +336,9 @@ def test_what_is_no_such_file(trio: Cluster) -> None:
     assert trio.run(2, "sh", "-c", "timeout 2 restart /srv/good; echo $?") == "124\n"
 
 
-# Has an obstacle until ssid has inspected the process twice: each inspection opens the program.
-PASSING = """\
-import ctypes, os, socket, sys, time
-libc, IN_OPEN_AND_CLOSE = ctypes.CDLL(None), 0x30
-events = libc.inotify_init()
-libc.inotify_add_watch(events, sys.executable.encode(), IN_OPEN_AND_CLOSE)
-with socket.create_server("", family=socket.AF_UNIX):
-    print(os.getpid(), flush=True)
-    os.close(1)
-    for _ in range(4):
-        os.read(events, 16)
-os.close(events)
-time.sleep(1000)
-"""
-
-
 @pytest.mark.parametrize("command", ["checkpoint {} /srv/passing", "migrate 2 {}"])
 def test_an_obstacle_that_passes_is_no_reason_to_refuse(trio: Cluster, command: str) -> None:
-    start = 'echo $(setsid python3 -c "$0" </dev/null 2>/dev/null &)'
-    pid = trio.run(1, "sh", "-c", start, PASSING).strip()
+    pid = start_with_passing_obstacle(trio, 1)
     done = trio.try_run(3, *command.format(pid).split())
     trio.run(1, "kill", pid)
     assert (done.status, done.err) == (0, "")

@@ -12,6 +12,7 @@ import pytest
 
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
 from support.marks import slowly
+from support.programs import start_with_passing_obstacle
 
 pytestmark = pytest.mark.long
 
@@ -97,6 +98,13 @@ def test_a_node_that_leaves_takes_no_more_processes(duo: Cluster) -> None:
     assert refused.status == 1
     assert re.search("node2 (is not up|was lost)", refused.err)
     assert duo.run(1, "where_pid", pid) == "1\n"
+
+
+def test_a_process_whose_obstacle_passes_is_moved_away(duo: Cluster) -> None:
+    pid = start_with_passing_obstacle(duo, 2)
+    duo.ssi("stop", str(duo.number), "2")
+    assert duo.run(1, "where_pid", pid) == "1\n"
+    duo.run(1, "kill", pid)
 
 
 @pytest.mark.slow

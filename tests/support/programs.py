@@ -24,3 +24,25 @@ def render_sleep(seconds: int = 1000, through: str = "") -> str:
     """Return a script that detaches `sleep`, and prints its PID when `through` has started it."""
     start = f"setsid {through} sleep {seconds} >/dev/null 2>&1 </dev/null &"
     return f"{start} until grep -qsx sleep /proc/$!/comm; do kill -0 $! || exit; done; echo $!"
+
+
+# Has an obstacle until ssid has inspected the process twice: each inspection opens the program.
+PASSING = """\
+import ctypes, os, socket, sys, time
+libc, IN_OPEN_AND_CLOSE = ctypes.CDLL(None), 0x30
+events = libc.inotify_init()
+libc.inotify_add_watch(events, sys.executable.encode(), IN_OPEN_AND_CLOSE)
+with socket.create_server("", family=socket.AF_UNIX):
+    print(os.getpid(), flush=True)
+    os.close(1)
+    for _ in range(4):
+        os.read(events, 16)
+os.close(events)
+time.sleep(1000)
+"""
+
+
+def start_with_passing_obstacle(cluster: Cluster, node: int) -> str:
+    """Return the PID of a process that can move from its third inspection on."""
+    start = 'echo $(setsid python3 -c "$0" </dev/null 2>/dev/null &)'
+    return cluster.run(node, "sh", "-c", start, PASSING).strip()

@@ -9,7 +9,7 @@ import dataclasses
 import errno
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -25,7 +25,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.move.members import put_in_order
-from ssi.node.migration.obstacles.obstacles import ask_about, check_right
+from ssi.node.migration.obstacles.obstacles import LOOK_AGAIN_S, LOOKS, ask_about, check_right
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.jobcontrol import parent_of
@@ -326,8 +326,7 @@ class Leveller:
         try:
             async with asyncio.timeout(EMPTY_S):
                 await wait_until(lambda: not self._space.has_newcomers, timeout_s=EMPTY_S)
-                for pid in await by_own_thread(self._list_users):
-                    await self._send_away(pid)
+                await self._send_all_away(await by_own_thread(self._list_users))
                 await self._space.departures.settle()
         except TimeoutError:
             logger.warning("not all processes have gone within %.0f s", EMPTY_S)
@@ -348,8 +347,18 @@ class Leveller:
         parents = {pid: parent_of(pid) for pid in pids if pid >= RANGE and is_users(pid)}
         return put_in_order(parents, leader=0)
 
-    async def _send_away(self, pid: int) -> None:
-        """Offer a process to each other member in turn, the least loaded first."""
+    async def _send_all_away(self, pids: Iterable[int]) -> None:
+        """Move processes away; those with obstacles wait together for the obstacles to pass."""
+        obstacles = dict.fromkeys(pids, "")
+        for look in range(LOOKS):
+            if look and obstacles:
+                await asyncio.sleep(LOOK_AGAIN_S)
+            obstacles = {pid: found for pid in obstacles if (found := await self._send_away(pid))}
+        for pid, obstacle in obstacles.items():
+            logger.info("process %d stays: %s", pid, obstacle)
+
+    async def _send_away(self, pid: int) -> str | None:
+        """Offer a process to each other member, the least loaded first; return an obstacle."""
         here, known = self.loads.meter.load, self.loads.list_all()
         # A node that has just booted has heard no loads yet.
         loads = {node: known.get(node, here) for node in self.loads.members}
@@ -359,14 +368,14 @@ class Leveller:
             del loads[node]
             try:
                 if found := await self._space.obstacles.find(pid):
-                    logger.info("process %d stays: %s", pid, found[0])
-                    return
+                    return found[0]
                 if await self._try(Move(job, node, 0.0), here, Cause.LEAVING):
-                    return
+                    break
             except ProcessLookupError:
-                return
+                break
             except SsiError as error:
                 logger.info("process %d does not go to node%d: %s", pid, node, error)
+        return None
 
     # -- why -------------------------------------------------------------------------------------
 
