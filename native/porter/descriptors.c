@@ -144,10 +144,10 @@ static struct outcome lock(const struct call *call, int fd, bool waits)
 
 static void do_close(struct call *call, struct end *end)
 {
-	/* The porter closes the end of a holder that has answered. */
-	if (is_holder)
-		close(end->fd);
+	/* Before the answer: the caller relies on the close at once. */
+	end->fd = close_one(end->fd);
 	answer(call, 0, NULL, 0);
+	/* The porter closes the end of a holder that has answered. */
 	if (!is_holder)
 		close_end(end);
 }

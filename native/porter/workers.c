@@ -35,6 +35,28 @@ static void keep_only(int line, int given)
 	(void)close_range(given < 0 ? GIVEN : GIVEN + 1, UINT_MAX, 0);
 }
 
+/* Returns in the parent only when the child has closed its copies: until then no close takes effect. */
+static pid_t fork_keeping(int line, int given)
+{
+	int copied[2];
+	char byte;
+	pid_t child;
+
+	if (pipe2(copied, O_CLOEXEC))
+		return -1;
+	/* A holder's workers share the holder's SEM_UNDO adjustments. */
+	child = is_holder ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
+	if (!child) {
+		keep_only(line, given);
+		return 0;
+	}
+	close(copied[1]);
+	while (read(copied[0], &byte, 1) < 0 && errno == EINTR)
+		continue;
+	close(copied[0]);
+	return child;
+}
+
 /* Returns 0 in the child, -1 on failure. */
 static pid_t fork_with(int given, int *line)
 {
@@ -48,11 +70,8 @@ static pid_t fork_with(int given, int *line)
 	(void)setsockopt(pair[0], SOL_SOCKET, SO_SNDBUFFORCE, &room, sizeof(room));
 	/* The default is below the largest answer. This option needs no privilege, which a holder may lack. */
 	(void)setsockopt(pair[1], SOL_SOCKET, SO_SNDBUF, &room, sizeof(room));
-	/* A holder's workers share the holder's SEM_UNDO adjustments. */
-	child = is_holder ? (pid_t)syscall(SYS_clone, CLONE_SYSVSEM | SIGCHLD, 0, 0, 0, 0) : fork();
-	if (!child)
-		keep_only(pair[1], given);
-	else
+	child = fork_keeping(pair[1], given);
+	if (child)
 		close(pair[1]);
 	if (child < 0)
 		close(pair[0]);
@@ -86,6 +105,9 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 		};
 
 		(void)send_packet(TO_PORTER, &head, done.data, done.length, done.fd > 0 ? done.fd : -1);
+		/* The line closes last. A worker may be slow to exit, and must keep no file open meanwhile. */
+		(void)close_range(GIVEN, UINT_MAX, 0);
+		close(TO_PORTER);
 		_exit(0);
 	}
 	if (child < 0) {
@@ -93,7 +115,7 @@ void begin_worker(struct call *call, worker_act *act, int fd)
 		return;
 	}
 	call->worker = child;
-	wait_for(call, line, POLLIN);
+	wait_for(call, line, POLLHUP);
 	if (is_holder) {
 		const struct frame head = {
 			.type = FRAME_PART, .kind = call->head.kind, .owner = call->head.owner,

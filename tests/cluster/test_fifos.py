@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started
+from support.clusters import Cluster, Ssi, find_porter, started
 from support.fifos import Actor, Refused, acting, connect
 from support.terminal import PASSWORD, attached
 
@@ -98,6 +98,28 @@ def test_open_without_waiting(fifo: str, pair: tuple[Actor, Actor]) -> None:
     assert reader.do("read", reading, 10) == ""
     reader.do("close", reading)
     assert refuses(errno.ENXIO, writer, "open", fifo, os.O_WRONLY | os.O_NONBLOCK)
+
+
+@pytest.mark.parametrize("others", [0, 3], ids=["alone", "beside-opens"])
+def test_a_close_is_complete_when_it_returns(
+    trio: Cluster, fifo: str, actors: dict[int, Actor], others: int
+) -> None:
+    """The home is busy, so the porter's children, which open the ends, start and exit slowly."""
+    writer, home, reader = (actors[node] for node in NODES)
+    ends = {actor: actor.read(fifo, os.O_NONBLOCK).result() for actor in (home, reader)}
+    porter = find_porter(trio, 2)
+    trio.run(2, "chrt", "--reset-on-fork", "--fifo", "--pid", "1", porter)
+    try:
+        with trio.start(2, "sh", "-c", "nice -n -10 yes >/dev/null & cat; kill $!"):
+            for _ in range(100 // (1 + others)):
+                writing = writer.write(fifo, os.O_NONBLOCK).result()
+                opening = [writer.read(fifo, os.O_NONBLOCK) for _ in range(others)]
+                writer.do("close", writing)
+                assert reader.do("read", ends[reader], 10) == ""
+                for one in opening:
+                    writer.do("close", one.result())
+    finally:
+        trio.run(2, "chrt", "--other", "--pid", "0", porter)
 
 
 def test_an_open_that_waits_is_interrupted(trio: Cluster, fifo: str) -> None:
