@@ -349,13 +349,19 @@ class Leveller:
 
     async def _send_all_away(self, pids: Iterable[int]) -> None:
         """Move processes away; those with obstacles wait together for the obstacles to pass."""
-        obstacles = dict.fromkeys(pids, "")
-        for look in range(LOOKS):
-            if look and obstacles:
-                await asyncio.sleep(LOOK_AGAIN_S)
-            obstacles = {pid: found for pid in obstacles if (found := await self._send_away(pid))}
-        for pid, obstacle in obstacles.items():
-            logger.info("process %d stays: %s", pid, obstacle)
+        staying = dict.fromkeys(pids, "the time for moves is over")
+        try:
+            for look in range(LOOKS):
+                if look and staying:
+                    await asyncio.sleep(LOOK_AGAIN_S)
+                for pid in list(staying):
+                    if obstacle := await self._send_away(pid):
+                        staying[pid] = obstacle
+                    else:
+                        del staying[pid]
+        finally:
+            for pid, reason in staying.items():
+                logger.info("process %d stays: %s", pid, reason)
 
     async def _send_away(self, pid: int) -> str | None:
         """Offer a process to each other member, the least loaded first; return an obstacle."""
