@@ -122,30 +122,18 @@ def chaos(ssi: Ssi) -> Iterator[Chaos]:
             ("/usr/local/sbin/chaos-service", SERVICE),
             ("/etc/rc.d/rc.nodeup", SCRIPT), ("/etc/rc.d/rc.nodedown", SCRIPT),
         ):  # fmt: skip
-            cluster.run(1, "sh", "-c", 'cat >"$0" && chmod 755 "$0"', path, given=text.encode())
+            cluster.write_program(path, text)
         entry = b"ch:3:respawn:/usr/local/sbin/chaos-service\n"
         cluster.run(1, "tee", "-a", "/etc/inittab.ssi", given=entry)
         cluster.run(1, "telinit", "q")
         cluster.run(1, "clreg", "set", "chaos", "0")
         chaos = Chaos(cluster, random.Random(SEED))
-        wait_until(lambda: not pending(cluster), "the first events are over")
+        wait_until(cluster.is_settled, "the first events are over")
         cluster.run(1, "sh", "-c", ": >/var/tmp/events")
         chaos.count_on(*NODES)
         yield chaos
         for counter in chaos.counters.values():
             counter.process.kill()
-
-
-def pending(cluster: Cluster) -> bool:
-    """Return whether a script has still to run, or the view to change."""
-    nodes = cluster.nodes()
-    states = cluster.run(max(nodes), "cluster", "-v")
-    views = {(row["view"], tuple(row["members"])) for row in nodes.values()}
-    events = cluster.run(max(nodes), "cluster", "--json")
-    return (
-        "CLEANUP" in states or len(views) != 1 or next(iter(views))[1] != tuple(sorted(nodes))
-        or '"pending_events": 0' not in events
-    )  # fmt: skip
 
 
 def torment(chaos: Chaos, kills: int) -> None:
@@ -159,7 +147,7 @@ def torment(chaos: Chaos, kills: int) -> None:
             kill_daemon(chaos.cluster, chaos.random.choice(sorted(chaos.cluster.nodes())))
         chaos.boot(*victims)
         time.sleep(chaos.random.uniform(0, 1))
-    wait_until(lambda: not pending(chaos.cluster), "the last events are over")
+    wait_until(chaos.cluster.is_settled, "the last events are over")
 
 
 def check_counter(chaos: Chaos) -> None:

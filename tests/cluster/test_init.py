@@ -32,9 +32,9 @@ echo "${{0##*/}} $1 $SSI_EVENT" >>{EVENTS}
 def cluster(ssi: Ssi) -> Iterator[Cluster]:
     """Three nodes with a service of their own, which a test has init run."""
     with started(ssi, 3) as cluster:
-        write(cluster, SERVICE, SERVICE_TEXT)
+        cluster.write_program(SERVICE, SERVICE_TEXT)
         for name in ("rc.nodeup", "rc.nodedown"):
-            write(cluster, f"/etc/rc.d/{name}", SCRIPT_TEXT)
+            cluster.write_program(f"/etc/rc.d/{name}", SCRIPT_TEXT)
         cluster.run(1, "cp", "/etc/inittab.ssi", "/etc/inittab.kept")
         yield cluster
 
@@ -43,7 +43,7 @@ def cluster(ssi: Ssi) -> Iterator[Cluster]:
 def trio(cluster: Cluster) -> Iterator[Cluster]:
     """The three nodes up, none with a service; a test may kill nodes."""
     cluster.restore(1, 2, 3)
-    wait_until(lambda: not pending(cluster), "all scripts have run")
+    wait_until(cluster.is_settled, "all scripts have run")
     cluster.run(1, "rm", "-f", RUNS, EVENTS)
     yield cluster
     cluster.restore(1, 2, 3)
@@ -51,18 +51,6 @@ def trio(cluster: Cluster) -> Iterator[Cluster]:
     cluster.run(1, "telinit", "q")
     cluster.run(1, "telinit", "3")
     wait_until(lambda: not services(cluster), "all services have ended")
-
-
-def write(cluster: Cluster, path: str, text: str) -> None:
-    """Make the program `path` on the root."""
-    script = 'mkdir -p "${1%/*}" && cat >"$1" && chmod 755 "$1"'
-    cluster.run(1, "sh", "-c", script, "sh", path, given=text.encode())
-
-
-def pending(cluster: Cluster) -> bool:
-    """Return whether a node is not in the state in which it stays."""
-    states = cluster.run(max(cluster.nodes()), "cluster", "-v").split()
-    return "UCLEANUP" in states or "KCLEANUP" in states
 
 
 def add_entries(cluster: Cluster, *lines: str, node: int = 1) -> None:
@@ -215,7 +203,7 @@ def test_scripts_run_once_for_each_node_that_comes_or_is_lost(trio: Cluster) -> 
     wait_until(lambda: len(read(trio, EVENTS)) == 2, "rc.nodeup has run")
     trio.crash(where)
     wait_until(lambda: len(read(trio, EVENTS)) == 3, "rc.nodedown has run on another node")
-    wait_until(lambda: not pending(trio), "the node is DOWN")
+    wait_until(trio.is_settled, "the node is DOWN")
     lines = [line.split() for line in read(trio, EVENTS)]
     assert [line[:2] for line in lines] == [
         ["rc.nodedown", str(other)], ["rc.nodeup", str(other)], ["rc.nodedown", str(where)]

@@ -24,6 +24,8 @@ def duo(ssi: Ssi) -> Iterator[Cluster]:
         cluster.run(2, "chpasswd", given=f"root:{PASSWORD}\n".encode())
         script = b"#!/bin/sh\necho services have ended on node$SSI_NODE\n"
         cluster.run(2, "tee", "/etc/rc.d/rc.shutdown", given=script)
+        # A getty that starts throws the output of the console away.
+        wait_for_consoles(cluster, "login: ")
         yield cluster
 
 
@@ -33,6 +35,10 @@ def is_running(cluster: Cluster) -> bool:
 
 def console(cluster: Cluster, node: int) -> str:
     return (cluster.logs / f"node{node}.console").read_text(errors="replace")
+
+
+def wait_for_consoles(cluster: Cluster, text: str) -> None:
+    wait_until(lambda: all(text in console(cluster, n) for n in (1, 2)), f"both show {text!r}")
 
 
 def check_order(cluster: Cluster) -> None:
@@ -141,23 +147,21 @@ esac
 
 
 def test_services_of_all_nodes_end_first(duo: Cluster) -> None:
-    # A getty that starts throws the output of the console away.
-    wait_until(lambda: all("login: " in console(duo, n) for n in (1, 2)), "both gettys run")
     duo.run(1, "tee", "/etc/init.d/slow", given=SLOW)
     duo.run(1, "tee", "-a", "/etc/inittab.ssi", given=b"slow:2345:service@all:slow\n")
     duo.run(1, "sh", "-c", "chmod 755 /etc/init.d/slow; update-rc.d slow defaults; telinit q")
-    wait_until(lambda: all("slow has begun" in console(duo, n) for n in (1, 2)), "both have begun")
+    wait_for_consoles(duo, "slow has begun")
     assert duo.ssi.json("stop", str(duo.number))["killed"] == []
     assert all("slow has ended" in console(duo, node) for node in (1, 2))
 
 
 def test_one_node_leaves_in_order(duo: Cluster) -> None:
-    service = b"#!/bin/sh\ntrap 'echo the service ends; exit' TERM\nsleep 1000000 & wait\n"
+    service = "trap 'echo the service ends; exit' TERM; sleep 1000000 & echo the service runs; wait"
     path = "/usr/local/sbin/service"
-    duo.run(1, "sh", "-c", 'cat >"$0" && chmod 755 "$0"', path, given=service)
+    duo.write_program(path, f"#!/bin/sh\n{service}\n")
     duo.run(1, "tee", "-a", "/etc/inittab.ssi", given=f"tr:3:respawn@all:{path}\n".encode())
     duo.run(1, "telinit", "q")
-    duo.run(1, "sh", "-c", "until pgrep -x sleep; do sleep 0.1; done")
+    wait_for_consoles(duo, "the service runs")
     # The init node leaves: its clusterwide duties go to the other node.
     duo.run(2, "clusternode_shutdown", "1")
     wait_until(lambda: set(duo.nodes()) == {2}, "node1 is off")

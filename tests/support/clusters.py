@@ -134,6 +134,20 @@ class Cluster:
         assert result.status == 0, f"node{node}: {argv}: {result}"
         return result.out
 
+    def write_program(self, path: str, text: str) -> None:
+        """Install a script by a rename: the kernel refuses to write a file that is starting."""
+        script = 'mkdir -p "${0%/*}" && cat >"$0.new" && chmod 755 "$0.new" && mv "$0.new" "$0"'
+        self.run(1, "sh", "-c", script, path, given=text.encode())
+
+    def is_settled(self) -> bool:
+        """Return whether the nodes agree on the view, and init has run all scripts of events."""
+        nodes = self.nodes()
+        states = self.run(max(nodes), "cluster", "-v")
+        views = {(row["view"], tuple(row["members"])) for row in nodes.values()}
+        events = json.loads(self.run(max(nodes), "cluster", "--json"))["pending_events"]
+        is_agreed = [members for _, members in views] == [tuple(sorted(nodes))]
+        return is_agreed and "CLEANUP" not in states and not events
+
     def python(self, node: int, script: str, *args: str) -> str:
         """Run the Python `script` in `node`; return the output."""
         return self.run(node, "python3", "-", *args, given=script.encode())
