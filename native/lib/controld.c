@@ -12,6 +12,7 @@
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stdarg.h>
 #include <stdint.h>
@@ -58,10 +59,13 @@ void vsyslog(int priority, const char *format, va_list words)
 	(void)words;
 }
 
-/* Another user than root seems to hang up at once: an error would end the thread for queries. */
+/*
+ * Any error would end the thread for queries, and dlm_tool would hang from then on. So a signal, such
+ * as an agent's SIGCHLD, interrupts nothing, and another user than root seems to hang up at once.
+ */
 int accept(int listener, struct sockaddr *address, socklen_t *size)
 {
-	const int fd = accept4(listener, address, size, 0);
+	const int fd = (int)TEMP_FAILURE_RETRY(accept4(listener, address, size, 0));
 	struct ucred caller;
 	socklen_t length = sizeof(caller);
 
