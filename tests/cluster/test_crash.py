@@ -178,6 +178,7 @@ def test_a_death_is_confirmed_without_the_daemons(trio: Cluster) -> None:
 
 # Replaces this node's fence agent by one that waits for /run/go, and stops dlm_controld meanwhile.
 SLOW = """\
+rm -f /run/go /run/stopped
 mv /sbin/fence_ssi /sbin/fence_ssi.now && cat >/sbin/fence_ssi <<end && chmod +x /sbin/fence_ssi
 #!/bin/sh
 kill -STOP \\$PPID; echo \\$PPID >/run/stopped
@@ -204,6 +205,27 @@ def test_a_slow_fence_agent_spares_the_next_boot(trio: Cluster) -> None:
         run_in_ramdisk(trio, 1, f"kill -CONT $(cat /run/stopped); {IN_TIME}")
         adding.result()
     assert trio.sees_all(1, 2, 3)
+    assert run_in_ramdisk(trio, 1, "timeout 30 dlm_tool status").status == 0
+    trio.run(3, "sh", "-c", f"{WRITE}; rm /root/twice")
+
+
+@pytest.mark.long
+def test_the_next_boot_waits_until_the_fence_is_recorded(trio: Cluster) -> None:
+    def count(text: str) -> int:
+        return (trio.logs / "supervisor.log").read_text().count(text)
+
+    admitted, asked = count("node3: admit"), count("asks to fence node3")
+    assert run_in_ramdisk(trio, 1, f"{SLOW}touch /run/go").status == 0
+    trio.crash(3)
+    wait_until(lambda: count("asks to fence node3") > asked, "the host has answered")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        adding = pool.submit(trio.add, 3)
+        wait_until(lambda: trio.sees_all(1, 2, 3), "node3 is in the ring")
+        is_held_back = count("node3: admit") == admitted
+        run_in_ramdisk(trio, 1, f"kill -CONT $(cat /run/stopped); {IN_TIME}")
+        adding.result()
+    assert is_held_back
+    assert not count("does not report that it has fenced")
     trio.run(3, "sh", "-c", f"{WRITE}; rm /root/twice")
 
 

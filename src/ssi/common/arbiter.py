@@ -40,6 +40,8 @@ class NodeState:
     votes: bool = False
     condemned: bool = False
     """The node is being killed, and may write until its death is confirmed."""
+    unrecorded: frozenset[int] = frozenset()
+    """The deaths that were confirmed to the node, until its dlm_controld has recorded them."""
 
 
 class Arbiter:
@@ -70,6 +72,24 @@ class Arbiter:
         """`node` has mounted the root and taken its vote."""
         if node in self._nodes:
             self._nodes[node].admitted = self._nodes[node].votes = True
+
+    def confirmed(self, requester: int, victim: int) -> None:
+        """`requester` is told that `victim` is dead.
+
+        dlm_controld expels a member for which a fence succeeds, so the victim's next boot must
+        not join before `recorded`.
+        """
+        if requester in self._nodes:
+            self._nodes[requester].unrecorded |= {victim}
+
+    def recorded(self, requester: int, victim: int) -> None:
+        """The dlm_controld of `requester` has recorded the death of `victim`."""
+        if requester in self._nodes:
+            self._nodes[requester].unrecorded -= {victim}
+
+    def is_unrecorded(self, victim: int) -> bool:
+        """Return whether a living node has yet to record a confirmed death of `victim`."""
+        return any(victim in known.unrecorded for known in self._nodes.values())
 
     def not_noticed(self, dead: int) -> frozenset[int]:
         """Return the voters who still see the dead node in their ring.
@@ -120,7 +140,9 @@ class Arbiter:
         if not self.voters:
             due += self._found()
         for node, known in sorted(self._nodes.items()):
-            if not known.admitted and known.ring & self.voters and self._is_seen(node):
+            if known.admitted or self.is_unrecorded(node):
+                continue
+            if known.ring & self.voters and self._is_seen(node):
                 known.admitted = True
                 due.append((node, Order.ADMIT))
         return due

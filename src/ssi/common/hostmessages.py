@@ -187,3 +187,9 @@ class Fenced(Record):
 
     id: str
     dead: bool = True
+
+
+class FenceRecorded(Record):
+    """The requester's dlm_controld has recorded the death of this node."""
+
+    recorded: NodeNumber

@@ -356,3 +356,22 @@ def test_who_has_no_vote_may_be_killed_by_the_smaller_side_too() -> None:
     admit_joiners(arbiter)
     arbiter.saw(3, frozenset({3}))
     assert arbiter.judge(3, 4) is Verdict.KILL
+
+
+@pytest.mark.parametrize("how", ["recorded", "died"])
+def test_the_next_boot_is_admitted_when_no_node_has_yet_to_record_the_death(how):
+    arbiter = Arbiter()
+    for node in (1, 2, 3):
+        arbiter.started(node)
+    for node in (1, 2):
+        arbiter.mounted(node)
+    arbiter.confirmed(1, 3)
+    for node in (1, 2, 3):
+        arbiter.saw(node, frozenset({1, 2, 3}))
+    arbiter.recorded(2, 3)
+    assert arbiter.orders() == []
+    if how == "recorded":
+        arbiter.recorded(1, 3)
+    else:
+        arbiter.died(1)
+    assert arbiter.orders() == [(3, Order.ADMIT)]

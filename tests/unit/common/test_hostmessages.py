@@ -38,6 +38,7 @@ LINES = {
     m.ConsoleSize(24, 80): '"is":"size","rows":24,"columns":80',
     m.ResetStreams(): '"is":"streams-again"',
     m.Fence(2, "x", 0.5): '"node":2,"id":"x","age_s":0.5',
+    m.FenceRecorded(2): '"recorded":2',
     m.Fenced("x"): '"id":"x","dead":true',
     r.Start((1,)): '"do":"start","nodes":[1]',
     r.Add((1,)): '"do":"add","nodes":[1]',

@@ -13,7 +13,7 @@ from ssi.common import wire
 from ssi.common.arbiter import Arbiter, Verdict
 from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError
-from ssi.common.hostmessages import Fence, Fenced
+from ssi.common.hostmessages import Fence, Fenced, FenceRecorded
 from ssi.host.cluster.member import Member
 from ssi.host.cluster.suspects import CUT_OFF
 
@@ -22,6 +22,9 @@ logger = logging.getLogger(__name__)
 GRACE_TOKENS = 4
 """Token times in which the other side of a split must report that the requester is missing."""
 
+RECORD_S = 30.0
+"""How long a fence holds back the victim's next boot if the agent, killed, reports no record."""
+
 Crash = Callable[[Collection[int], str], Coroutine[object, object, None]]
 """Kills nodes for a reason; returns when all their processes have ended."""
 
@@ -29,10 +32,14 @@ Crash = Callable[[Collection[int], str], Coroutine[object, object, None]]
 class Fencing:
     """Serves the fence lines of all nodes."""
 
-    def __init__(self, arbiter: Arbiter, changes: Changes, crash: Crash, token_ms: int) -> None:
+    def __init__(
+        self, arbiter: Arbiter, changes: Changes, crash: Crash, give_orders: Callable[[], None],
+        token_ms: int,
+    ) -> None:  # fmt: skip
         self._arbiter = arbiter
         self._changes = changes
         self._crash = crash
+        self._give_orders = give_orders
         self._grace_s = GRACE_TOKENS * token_ms / 1000
         self._admitted: dict[int, float] = {}
         """When each node was last admitted, and so could first be a reason for a fence."""
@@ -45,11 +52,17 @@ class Fencing:
         """Answer the requests of `member`; fences run in `group`, and outlive the member."""
         async for message in member.virtual.fence.messages():
             try:
-                request = wire.load(Fence, message)
+                if "recorded" in message:
+                    self._on_recorded(member.number, wire.load(FenceRecorded, message).recorded)
+                else:
+                    group.create_task(self._fence(member, wire.load(Fence, message)))
             except ProtocolError as error:
                 logger.warning("refused from node%d's fence agent: %s", member.number, error)
-                continue
-            group.create_task(self._fence(member, request))
+
+    def _on_recorded(self, requester: int, victim: int) -> None:
+        self._arbiter.recorded(requester, victim)
+        self._give_orders()
+        self._changes.notify()
 
     async def _fence(self, requester: Member, request: Fence) -> None:
         """Judge, kill, confirm. The answer goes out only when nothing of the victim is left."""
@@ -73,4 +86,15 @@ class Fencing:
             return
         if verdict is not Verdict.DEAD:
             await self._crash([victim], f"the node did not answer node{requester.number} in time")
+        await self._confirm(requester, request)
+
+    async def _confirm(self, requester: Member, request: Fence) -> None:
+        """Answer, and hold back the victim's next boot until the requester has recorded that."""
+        node, victim = requester.number, request.node
+        if self._arbiter.has_locks(node):  # else the requester has died meanwhile
+            self._arbiter.confirmed(node, victim)
         requester.virtual.fence.post(Fenced(request.id))
+        is_unrecorded = partial(self._arbiter.is_unrecorded, victim)
+        if not await self._changes.wait_within(RECORD_S, lambda: not is_unrecorded()):
+            logger.warning("node%d does not report that it has fenced node%d", node, victim)
+            self._on_recorded(node, victim)

@@ -99,7 +99,9 @@ class Supervisor:
         self._group = group
         self._root = root
         self._arbiter = Arbiter()
-        self._fencing = Fencing(self._arbiter, self.changes, self.crash, spec.token_ms)
+        self._fencing = Fencing(
+            self._arbiter, self.changes, self.crash, self._give_orders, spec.token_ms
+        )
         self._suspects = Suspects(self._arbiter, spec.token_ms)
         self._detection = Detection(self._suspects, self.members, switch, self.crash, group)
         self.notes: list[str] = []
