@@ -49,7 +49,7 @@ go(2)
 held.close()
 os.unlink("/srv/other")
 go(2)
-listens = __import__("socket").create_server(("127.0.0.1", 0))
+listens = __import__("socket").create_server(("127.0.0.2", 0))
 go(3)
 """
 

@@ -323,7 +323,7 @@ def test_a_pipeline_as_a_group(trio: Cluster) -> None:
 def test_a_group_of_which_one_cannot_move(trio: Cluster) -> None:
     script = (
         "set -m; sleep 1000 | python3 -c 'import socket, time; "
-        's = socket.create_server(("127.0.0.1", 0)); '
+        's = socket.create_server(("127.0.0.2", 0)); '
         'print("ready", flush=True); time.sleep(1000)\' & echo group $(jobs -p); wait'
     )
     with working(trio, 1, "bash", "-c", script) as worker:

@@ -28,6 +28,8 @@ CLUSTER_GATEWAY6 = "fe80::253"
 CLUSTER_GATEWAY_MAC = "02:00:00:00:00:fd"
 """The gateway for packets from a cluster address."""
 
+LOOPBACKS = "127.0.0.1", "::1"
+
 NAME_SERVER = GATEWAY
 """The uplink answers there for the host's resolver (DNS over UDP)."""
 
@@ -72,6 +74,16 @@ def parse_cluster_address(text: str) -> str:
 def node_address(node: int, *, ipv6: bool = False) -> str:
     """Return the address of `node`."""
     return f"{NETWORK6}{node}" if ipv6 else f"192.168.50.{node}"
+
+
+def loopback_alias(node: int, *, ipv6: bool = False) -> str:
+    """Return the address by which other nodes reach the localhost of `node`.
+
+    An alias has the checksum of 127.0.0.1, or of ::1. localhost.patch has the same formula.
+    """
+    if ipv6:
+        return f"{NETWORK6[:-1]}0:d124:0:{node:x}:{0xFFFF - node:x}"
+    return f"127.{node}.255.{256 - node}"
 
 
 def node_mac(node: int) -> str:

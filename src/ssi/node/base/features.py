@@ -84,6 +84,9 @@ IPC = Feature("ipc", Path("/dev/segments").exists, "shmget, semget and msgget fa
 FIFOS = Feature(
     "fifos", _function("cuse_fifo_open"), "open fails with EREMOTE while another node has the FIFO"
 )
+LOCALHOST = Feature(
+    "localhost", Path("/dev/localhost").exists, "127.0.0.1 and /run lead only to the node's servers"
+)
 
 ALL = (
     # The newest of the patches of gfs2 stands for all: an older package lacks some.
@@ -93,6 +96,7 @@ ALL = (
     Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),
     FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
+    LOCALHOST,
     Feature("terminals", _option("devpts", "first", "0"), "all nodes have a /dev/pts/0"),
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),
     Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),

@@ -14,6 +14,7 @@ from ssi.node.base.netlink import CREATE, EXCLUSIVE, REPLACE, Netlink, attribute
 
 LOCAL, LOCAL_PREFERENCE = 255, 1000
 """The kernel's own table, of this node's addresses, and the place of its rule."""
+MAIN = 254
 
 _NEW_ADDRESS, _DELETE_ADDRESS, _GET_ADDRESS = 20, 21, 22
 _NEW_ROUTE, _DELETE_ROUTE, _NEW_NEIGHBOUR, _NEW_RULE, _DELETE_RULE = 24, 25, 28, 32, 33

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""On which ports of the cluster's addresses programs listen, and on which nodes."""
+"""On which nodes programs listen: at the cluster's addresses, at localhost, and in /run."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ from ssi.common.wire import Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
-MAX_PORTS = 100
-"""Ports of one node: the ports of all nodes must fit one message of corosync."""
+MAX_PORTS, ALL_PORTS = 1000, 12_700
+"""Ports of one node, and of all nodes, whose state must fit one message of corosync."""
+
+PORTS_PER_PATH = 10
+"""A node may have one socket in /run for so many ports that it may have."""
 
 
 ALL, ALL_IPV4, ALL_IPV6 = "", "0.0.0.0", "::"
@@ -42,12 +45,21 @@ Ports = Mapping[str, tuple[Port, ...]]
 """Ports by address or wildcard."""
 
 
+def share_ports(view: View) -> int:
+    """Return how many ports each living node may have."""
+    return min(MAX_PORTS, ALL_PORTS // max(1, len(view.alive)))
+
+
 class Listening(Record):
     """The ports of one node; `boot` is the node's boot ID."""
 
     node: NodeNumber
     boot: str
     ports: Ports
+    leaving: tuple[Port, ...] = ()
+    """The ports of processes that are moving away."""
+    paths: tuple[str, ...] = ()
+    """The Unix sockets in the node's /run."""
 
     def __post_init__(self) -> None:
         """Raise ProtocolError if there are too many ports."""
@@ -60,10 +72,10 @@ class Listeners(Record):
 
     nodes: tuple[Listening, ...] = ()
 
-    def ports_of(self, node: int, boot: str) -> Ports:
+    def find(self, node: int, boot: str) -> Listening:
         """Return the ports of a node in the given boot."""
-        found = [one.ports for one in self.nodes if (one.node, one.boot) == (node, boot)]
-        return found[0] if found else {}
+        found = (one for one in self.nodes if (one.node, one.boot) == (node, boot))
+        return next(found, Listening(node, boot, {}))
 
     def list_living(self, view: View) -> list[Listening]:
         """Return the ports of the living nodes."""
@@ -85,7 +97,10 @@ class Listen(Operation[Listeners], kind="listen"):
     node: NodeNumber
     boot: str
     ports: Ports
+    leaving: tuple[Port, ...] = ()
+    paths: tuple[str, ...] = ()
 
     def apply(self, now: Listeners, view: View) -> Listeners:
-        own = [Listening(self.node, self.boot, self.ports)] if self.ports else []
+        its = Listening(self.node, self.boot, self.ports, self.leaving, self.paths)
+        own = [its] if self.ports or self.leaving or self.paths else []
         return Listeners((*(one for one in now.list_living(view) if one.node != self.node), *own))

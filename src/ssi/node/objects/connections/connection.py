@@ -13,6 +13,7 @@ from ssi.common.addresses import (
     NETWORK6,
     PREFIX_LENGTH,
     PREFIX_LENGTH6,
+    loopback_alias,
     node_address,
     pack,
 )
@@ -35,13 +36,16 @@ _NETWORKS = [
     for network in ((NETWORK, PREFIX_LENGTH), (NETWORK6, PREFIX_LENGTH6))
 ]
 _NODES = {
-    node_address(node, ipv6=ipv6): node for node in range(1, MAX_NODE + 1) for ipv6 in (False, True)
+    name(node, ipv6=ipv6): node
+    for name in (node_address, loopback_alias)
+    for node in range(1, MAX_NODE + 1)
+    for ipv6 in (False, True)
 }
 
 
 def is_within(address: str) -> bool:
     """Return whether an address is a node's, or the cluster's."""
-    return any(ipaddress.ip_address(address) in network for network in _NETWORKS)
+    return address in _NODES or any(ipaddress.ip_address(address) in one for one in _NETWORKS)
 
 
 def find_node(address: str) -> int | None:

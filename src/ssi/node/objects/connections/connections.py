@@ -18,11 +18,20 @@ import ipaddress
 import logging
 import math
 import struct
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 
-from ssi.common.addresses import is_cluster_address, is_ipv6, pack
+from ssi.common.addresses import LOOPBACKS, is_cluster_address, is_ipv6, pack
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import NodeNumber
+from ssi.node.base import features
 from ssi.node.base.settings import Settings
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_until
@@ -108,7 +117,9 @@ class Connections:
         """The waits for sources that still route the ports of a process here."""
         self.leftovers = Leftovers(self._packets, cluster, rpc, ics)
         self.on_listening: Callable[[], None] = lambda: None
-        """Is called when a process that listens has come here, begins to leave, or has left."""
+        """Is called when a process that listens has come here, has left, or stays."""
+        self.report_ports: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
+        """Returns when all nodes know this node's ports, and which of them are leaving."""
         ics.serve(
             RouteAtHome.answered_by(self._answer_route), WaitOpened.answered_by(self._answer_opened)
         )
@@ -134,7 +145,8 @@ class Connections:
     def _describe_obstacle(self, one: sockets.Socket) -> str:
         name = one.protocol.upper()
         if one.listens:
-            if one.own in {"0.0.0.0", "::"} or is_cluster_address(one.own):
+            everywhere = {"0.0.0.0", "::", *(LOOPBACKS if features.LOCALHOST else ())}
+            if one.own in everywhere or is_cluster_address(one.own):
                 return ""
             verb = "that listens on" if one.protocol is Protocol.TCP else "on"
             return f"a {name} socket {verb} port {one.own_port} of {one.own}"
@@ -150,14 +162,23 @@ class Connections:
         """Return the node by which packets come to an address, 0 for any, None if none is known."""
         if is_cluster_address(address):
             return 0
-        return self._node if ipaddress.ip_address(address).is_loopback else find_node(address)
+        is_own = ipaddress.ip_address(address).is_loopback
+        return find_node(address) or (self._node if is_own else None)
+
+    def _follows_table(self, one: sockets.Socket) -> bool:
+        """Return whether a socket is a UDP client of localhost, which works on any node."""
+        if one.protocol is not Protocol.UDP or one.other not in LOOPBACKS or not features.LOCALHOST:
+            return False
+        state = self._cluster.state
+        servers = state.listeners.find_nodes(state.view, one.other)
+        return Port(one.protocol, one.other_port) in servers
 
     def _connect(self, its: Collection[sockets.Socket]) -> Iterator[Connection]:
         """Yield the connection of each connected socket."""
         routed = self._packets.read(Map.GOING) if its else {}
         for one in its:
             home = self._find_home(one.own)
-            if one.other_port and home is not None:
+            if one.other_port and home is not None and not self._follows_table(one):
                 found = Connection(*one.ends, one.protocol, home)
                 # A connection by 127.0.0.1 may have come from another node.
                 node = node_of(routed.get(found.going, 0))
@@ -174,9 +195,10 @@ class Connections:
         # Of two sources at once, each could take the other for the node that listens from now on.
         await self._arrivals.wait()
         Moving(ports=ports, pid=pid).save(move)
+        # Clients of localhost wait in their kernels: a held SYN would be for the wrong node.
+        await self.report_ports()
         async with self._opening:
             self._change({Map.BEGINNING: _mark_ports(ports, HELD)})
-        self.on_listening()  # the director may not know of a new server yet
 
         def count() -> int:
             return _count_waiting(pid, ports, Protocol.TCP)
@@ -244,6 +266,7 @@ class Connections:
             await self._buffer.release()
             self._change({Map.BEGINNING: _mark_ports(its.ports, None)})
             moving.forget(move)
+            self.on_listening()
 
     @_surviving()
     async def stay(self, move: str) -> None:
@@ -257,6 +280,7 @@ class Connections:
             self._open(its)
         finally:
             await self._end(move)
+            self.on_listening()
 
     # -- on the target ---------------------------------------------------------------------------
 
@@ -267,12 +291,12 @@ class Connections:
         dataclasses.replace(its, source=source).save(move)
         self._hold_packets(its.connections)
 
-    def list_expected(self, sources: Collection[int]) -> set[bytes]:
-        """Return the other ends, and own ports, of connections arriving from these nodes."""
+    def list_moving(self, sources: Collection[int] | None = None) -> set[bytes]:
+        """Return the other ends and own ports of moving connections: all, or from these nodes."""
         return {
             pack(one.other) + struct.pack(">HH", one.other_port, one.own_port)
             for its in moving.list_all()
-            if its.source in sources
+            if sources is None or its.source in sources
             for one in its.connections
         }
 

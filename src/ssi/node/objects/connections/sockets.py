@@ -23,7 +23,8 @@ _REPLY = struct.Struct("=BBBB48sIIIII")
 _ALL = 0xFFFFFFFF
 _REPAIR = 19
 
-_BEGINS, _ENDED, _UNCONNECTED, _LISTENS = 3, 6, 7, 10
+_ESTABLISHED, _BEGINS, _SELF_CLOSED, _ENDED = 1, 3, 5, 6
+_UNCONNECTED, _PEER_CLOSED, _LISTENS = 7, 8, 10
 
 States = Mapping[Protocol, int]
 """Selects sockets: a bit for each wanted state, by protocol."""
@@ -31,6 +32,9 @@ States = Mapping[Protocol, int]
 EVERY: States = dict.fromkeys(Protocol, _ALL)
 LISTENING: States = {Protocol.TCP: 1 << _LISTENS, Protocol.UDP: 1 << _UNCONNECTED}
 CONNECTED: States = {Protocol.TCP: 0x1FFF & ~(1 << _LISTENS | 1 << _UNCONNECTED | 1 << _ENDED)}
+HALF_CLOSED: States = {Protocol.TCP: 1 << _PEER_CLOSED}
+OPEN: States = {Protocol.TCP: 1 << _ESTABLISHED | 1 << _SELF_CLOSED}
+"""The connections on which the peer may still send."""
 
 
 class Socket(Value):
@@ -115,7 +119,11 @@ def end(connections: Collection[Connection]) -> None:
     """Destroy the remaining sockets of TCP connections; the kernel sends resets. Raises OSError."""
     wanted = {one.ends for one in connections if one.protocol is Protocol.TCP}
     # Without a socket's own name the kernel would destroy the listener on the port.
-    found = [one for _, one in list_all() if one.ends in wanted and one.protocol is Protocol.TCP]
+    destroy([one for _, one in list_all() if one.ends in wanted and one.protocol is Protocol.TCP])
+
+
+def destroy(found: Collection[Socket]) -> None:
+    """Destroy these sockets; raises OSError."""
     with Netlink(_SOCK_DIAG) as line:
         for one in found:
             with contextlib.suppress(FileNotFoundError):  # the socket has ended by itself

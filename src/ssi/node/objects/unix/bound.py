@@ -7,6 +7,7 @@ import collections
 import contextlib
 import dataclasses
 import os
+import re
 import socket
 import struct
 from collections.abc import Iterator, Mapping
@@ -16,13 +17,16 @@ from ssi.node.userland.root import SYSROOT
 
 _DIAG = 4  # NETLINK_SOCK_DIAG
 _BY_FAMILY = 20
-_SHOW_FILE = 2
-_FILE = 1
+_SHOW_NAME, _SHOW_FILE = 1, 2
+_NAME, _FILE = 0, 1
 _ALL_STATES = _NO_COOKIE = 0xFFFFFFFF
 _REQUEST = struct.Struct("=BBHIII2I")
 _REPLY = struct.Struct("=xBBxI8x")
 _PLACE = struct.Struct("=II")
 LISTENS = 10
+
+# Each node has its own log and its own ssid; all nodes share the other two directories.
+_IN_RUN = re.compile(rb"(?:/var)?(/run/(?!(?:syslog|ssi|lock|systemd)[/\0])[ -~]+)\0")
 
 
 @dataclasses.dataclass(slots=True)
@@ -46,6 +50,16 @@ def find_bound(inode: int) -> Report | None:
     found = [one for one in list_reports(_SHOW_FILE) if one.attributes[_FILE] == wanted]
     listening = [bound for bound in found if bound.state == LISTENS]
     return next(iter(listening or found), None)
+
+
+def list_in_run() -> list[str]:
+    """Return the paths in this node's /run at which sockets accept connections or datagrams."""
+    return sorted({
+        path[1].decode() for one in list_reports(_SHOW_NAME | _SHOW_FILE)
+        # The proxy of another node's socket has no file.
+        if (one.state == LISTENS or one.kind == socket.SOCK_DGRAM) and any(one.attributes[_FILE])
+        and (path := _IN_RUN.fullmatch(one.attributes[_NAME]))
+    })  # fmt: skip
 
 
 def list_reports(show: int, inode: int | None = None) -> Iterator[Report]:

@@ -34,8 +34,9 @@ _NEW_DAEMON, _SET_CONFIG = 9, 12
 _SERVICE, _DEST, _DAEMON, _TCP_TIMEOUT = 1, 2, 3, 4
 _DIRECT = 3
 _BACKUP = 2
-_ESTABLISHED, _NORMAL = 1, 0
-"""States of connections by TCP, and by UDP."""
+_ESTABLISHED, _FIN_WAIT, _NORMAL = 1, 4, 0
+"""Two states of connections by TCP, and the state by UDP."""
+_INACTIVE = 0x100
 
 # The format in which a director updates its backups: the message's head, and the fields of each
 # connection before the addresses of the client, the service and the node.
@@ -45,7 +46,7 @@ _IPV6 = 1
 _AT_ONCE = 100
 
 LASTS_S = 24 * 3600
-"""The kernel forgets a TCP connection whose client is silent for so long, and then resets it."""
+"""The kernel forgets a TCP connection whose client is silent for so long, unless ssid renews it."""
 _USUAL_TIMEOUT = 0
 
 _SERVICE_LINE = re.compile(r"(TCP|UDP) +(\S+):([0-9A-F]{4}) ")
@@ -170,7 +171,7 @@ class Ipvs(Netlink):
 
     def add_connections(
         self, interface: str, connections: Sequence[tuple[bytes, int]],
-        protocol: Protocol = Protocol.TCP,
+        protocol: Protocol = Protocol.TCP, *, half_closed: bool = False,
     ) -> None:  # fmt: skip
         """Make the kernel route each of these existing connections to its node."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
@@ -181,18 +182,23 @@ class Ipvs(Netlink):
             line.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, 0)
             for start in range(0, len(connections), _AT_ONCE):
                 some = connections[start : start + _AT_ONCE]
-                entries = b"".join(self._render_connection(protocol, *one) for one in some)
+                entries = b"".join(
+                    self._render_connection(protocol, *one, half_closed=half_closed) for one in some
+                )
                 head = _SYNC_HEAD.pack(0, SYNC_ID, _SYNC_HEAD.size + len(entries), len(some), 1, 0)
                 line.sendto(head + entries, IPVS_SYNC)
 
-    def _render_connection(self, protocol: Protocol, connection: bytes, node: int) -> bytes:
+    def _render_connection(
+        self, protocol: Protocol, connection: bytes, node: int, *, half_closed: bool
+    ) -> bytes:
         client = connection[: -PORTS.size]
         client_port, port = PORTS.unpack(connection[-PORTS.size :])
         addresses = client + self._own + self._pack_node(node)
         state = _ESTABLISHED if protocol is Protocol.TCP else _NORMAL
+        flags, state = (_DIRECT | _INACTIVE, _FIN_WAIT) if half_closed else (_DIRECT, state)
         return _SYNC_ENTRY.pack(
             _IPV6 if self._is_ipv6 else 0, NUMBERS[protocol], _SYNC_ENTRY.size + len(addresses),
-            _DIRECT, state, client_port, port, port, 0, _USUAL_TIMEOUT,
+            flags, state, client_port, port, port, 0, _USUAL_TIMEOUT,
         ) + addresses  # fmt: skip
 
 

@@ -4,9 +4,10 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Collection, Mapping, Set
+from collections.abc import Collection, Iterable, Mapping, Set
 
 from ssi.common.addresses import is_ipv6, pack
+from ssi.node.base import features
 from ssi.node.base.netlink import read_attributes
 from ssi.node.cluster.state.listeners import (
     ALL,
@@ -29,10 +30,10 @@ address followed by these ports."""
 def _find_place(one: sockets.Socket, names: Mapping[bytes, str]) -> str | None:
     """Return where a socket listens: at one of `names`, at all addresses, or at all of a kind.
 
-    A UDP socket that is bound to no address answers from its node's address, and does not count.
+    On a stock kernel a UDP socket without an address answers from its node's, and does not count.
     """
     bound = pack(one.own)
-    if any(bound) or one.protocol is Protocol.UDP:
+    if any(bound) or (one.protocol is Protocol.UDP and not features.LOCALHOST):
         return names.get(bound)
     if len(bound) == 4:
         return ALL_IPV4
@@ -44,34 +45,36 @@ def _merge(places: set[str]) -> list[str]:
     return [ALL] if ALL in places or places >= {ALL_IPV4, ALL_IPV6} else sorted(places)
 
 
-def merge_ports(now: Ports, before: Ports, frozen: Set[Port]) -> Ports:
-    """Return the ports as they are `now`, but the `frozen` ones as they were `before`."""
-    merged = {
-        place: {*now.get(place, ())} - frozen | {*before.get(place, ())} & frozen
-        for place in {*now, *before}
-    }
-    return {place: tuple(sorted(ports)) for place, ports in merged.items() if ports}
+def merge_ports(now: Ports, before: Ports, frozen: Set[Port], most: int = MAX_PORTS) -> Ports:
+    """Return the lowest ports as they are `now`, but the `frozen` ones as they were `before`."""
+    return _group(sorted(
+        (port, place) for place in {*now, *before}
+        for port in {*now.get(place, ())} - frozen | {*before.get(place, ())} & frozen
+    )[:most])  # fmt: skip
+
+
+def _group(listed: Iterable[tuple[Port, str]]) -> Ports:
+    ports: dict[str, list[Port]] = {}
+    for port, place in listed:
+        ports.setdefault(place, []).append(port)
+    return {place: tuple(some) for place, some in ports.items()}
 
 
 def find_ports(addresses: Collection[str]) -> Ports:
-    """Return the lowest ports of these addresses on which programs listen; raises OSError."""
+    """Return the ports of these addresses on which programs listen; raises OSError."""
     names = {pack(address): address for address in addresses}
     found: dict[Port, set[str]] = {}
     for _, one in sockets.list_all(sockets.LISTENING):
         if (place := _find_place(one, names)) is not None:
             found.setdefault(one.port, set()).add(place)
-    listed = [(port, place) for port in sorted(found) for place in _merge(found[port])]
-    ports: dict[str, tuple[Port, ...]] = {}
-    for port, place in listed[:MAX_PORTS]:
-        ports[place] = (*ports.get(place, ()), port)
-    return ports
+    return _group((port, place) for port, places in found.items() for place in _merge(places))
 
 
-def list_connections(address: str) -> list[bytes]:
+def list_connections(address: str, states: sockets.States = sockets.CONNECTED) -> list[bytes]:
     """Return the TCP connections that programs have at an address; raises OSError."""
     own = pack(address)
     return [
         pack(one.other) + PORTS.pack(one.other_port, one.own_port)
-        for _, one in sockets.list_all(sockets.CONNECTED)
+        for _, one in sockets.list_all(states)
         if pack(one.own) == own and is_ipv6(one.other) == is_ipv6(address)
     ]

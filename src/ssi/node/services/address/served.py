@@ -92,6 +92,11 @@ class Served:
             for one in connections if one.protocol is Protocol.TCP
         ], Protocol.TCP)  # fmt: skip
 
+    def renew(self, connections: Sequence[bytes], node: int, *, half_closed: bool) -> None:
+        """Restart the timeouts of a node's TCP connections."""
+        routed = [(one, node) for one in connections]
+        self._ipvs.add_connections(self._interface, routed, half_closed=half_closed)
+
     async def _add_connections(
         self, connections: Sequence[tuple[bytes, int]], protocol: Protocol
     ) -> None:

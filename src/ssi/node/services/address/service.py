@@ -9,28 +9,41 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from ssi.common.addresses import is_ipv6, pack, parse_cluster_address
-from ssi.common.errors import SsiError
+from ssi.common.addresses import LOOPBACKS, is_ipv6, pack, parse_cluster_address
+from ssi.common.errors import SsiError, TimedOut
 from ssi.common.hostmessages import Director
 from ssi.common.nodes import NodeNumber
+from ssi.node.base import features
 from ssi.node.base.health import auto_restart
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.settings import Settings
+from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
-from ssi.node.cluster.state.listeners import Listen, Port, Protocol
+from ssi.node.cluster.state.listeners import (
+    PORTS_PER_PATH,
+    Listen,
+    Listening,
+    Port,
+    Protocol,
+    share_ports,
+)
 from ssi.node.cluster.state.state import State
-from ssi.node.objects.connections import moving
+from ssi.node.objects.connections import moving, sockets
 from ssi.node.objects.connections.connections import Connections, MovePorts, RouteAtDirector
+from ssi.node.objects.unix.bound import list_in_run
 from ssi.node.services.address.conf import follow_conf
+from ssi.node.services.address.hosts import keep_name
 from ssi.node.services.address.interface import add_routes, find_places, prepare
-from ssi.node.services.address.ipvs import Ipvs
+from ssi.node.services.address.ipvs import LASTS_S, Ipvs
+from ssi.node.services.address.localhost import Localhost
 from ssi.node.services.address.ports import PORTS, find_ports, list_connections, merge_ports
 from ssi.node.services.address.served import Served
 from ssi.node.services.leveller.choice import Load
@@ -38,7 +51,13 @@ from ssi.node.services.leveller.choice import Load
 logger = logging.getLogger(__name__)
 
 POLL_S = 1.0
-"""ssid finds a new listener within this time: the kernel sends no notice."""
+"""ssid finds a listener within this time if the kernel sends no notice."""
+
+REPORT_S = 5.0
+"""A new server, and a server that is about to move, wait at most so long until all nodes know."""
+
+RENEW_S = 40.0
+"""The interval at which a node renews its half-closed connections, which IPVS keeps for 120 s."""
 
 WEIGH_S = 5.0
 """The interval at which ssid reads the nodes' loads."""
@@ -62,6 +81,19 @@ class ListConnections(Request[bytes], kind="address-connections"):
     address: str
     living: Sequence[NodeNumber]
     """A process that is still arriving from one of these nodes does not count."""
+
+
+class RenewConnections(Request[None], kind="address-renew"):
+    """Asks the director to keep routing connections, however long their clients are silent."""
+
+    address: str
+    connections: bytes
+    node: NodeNumber
+    half_closed: bool
+
+
+class Balance(Request[None], kind="address-balance"):
+    """Asks the director to answer when its kernel knows the ports of its present state."""
 
 
 def _split(packed: bytes, address: str) -> list[bytes]:
@@ -91,11 +123,16 @@ class ClusterAddress:
         """A new director's list of connections may be older than the news of a move, and the
         balancing must not remove a node while the kernel routes a connection there."""
         self._connections = connections
+        self._paths: Sequence[str] = ()
+        self._proposed: Listening | None = None
+        self._releases = Tasks()
         connections.on_listening = self._poll_now.set
         ics.serve(
             ListConnections.answered_by(self._answer_connections),
             RouteAtDirector.answered_by(self._answer_route),
             MovePorts.answered_by(self._answer_listens),
+            RenewConnections.answered_by(self._answer_renew),
+            Balance.answered_by(self._answer_balance),
         )
 
     async def run(self) -> None:
@@ -106,20 +143,41 @@ class ClusterAddress:
         except OSError as error:
             logger.warning("%s leads nowhere: this kernel has no IPVS: %s", self._initial[0], error)
             return
-        with ipvs:
+        with ipvs, contextlib.ExitStack() as stack:
             try:
                 prepare(self._interface)
                 ipvs.accept_sync(self._interface)
                 # An earlier ssid may have served addresses that are no longer listed.
                 for address in find_places(self._interface):
                     self._serve(address)
+                localhost = self._open_localhost(stack) if features.LOCALHOST else None
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
                 return
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._report_ports())
+                group.create_task(self._report_ports(localhost))
+                group.create_task(self._renew_connections())
+                group.create_task(keep_name(self._cluster, self._initial[0]))
                 group.create_task(self._follow())
                 group.create_task(auto_restart("cvip.conf", lambda: follow_conf(self._cluster)))
+
+    def _open_localhost(self, stack: contextlib.ExitStack) -> Localhost:
+        localhost = Localhost(self._cluster.node, self._interface, self._initial)
+        stack.callback(localhost.close)
+        stack.callback(self._releases.cancel)
+
+        # No task: when a commit returns, all kernels must have the table.
+        def update(_: State, now: State) -> None:
+            localhost.update(now)
+
+        localhost.update(self._cluster.state)
+        self._cluster.on_change.append(update)
+        stack.callback(self._cluster.on_change.remove, update)
+        loop = asyncio.get_running_loop()
+        loop.add_reader(localhost.fd, self._poll_now.set)
+        stack.callback(loop.remove_reader, localhost.fd)
+        self._connections.report_ports = self._share_ports
+        return localhost
 
     @contextlib.contextmanager
     def _alone(self, address: str) -> Iterator[None]:
@@ -140,17 +198,89 @@ class ClusterAddress:
             add_routes(self._interface, ipv6=is_ipv6(address))
         self._served[address] = Served(address, self._cluster.node, self._interface)
 
-    async def _report_ports(self) -> None:
-        node, boot = self._cluster.node, self._cluster.boot
+    async def _report_ports(self, localhost: Localhost | None) -> None:
+        seen = -1
         while True:
-            state = self._cluster.known
-            with contextlib.suppress(OSError):  # the next round asks again
-                reported = state.listeners.ports_of(node, boot) if state else {}
-                ports = merge_ports(find_ports(self._served), reported, self._list_unsettled())
-                if state and reported != ports:
-                    self._cluster.propose(Listen(node, boot, ports))
+            changed, awaited = localhost.read_counts() if localhost else (seen, seen)
+            if changed != seen:
+                self._paths = list_in_run()
+            if localhost and awaited > seen:
+                self._releases.start(self._release(localhost, awaited))
+            elif news := self._find_news():
+                self._cluster.propose(news)
+            seen = changed
             self._poll_now.clear()
             await wait_at_most(POLL_S, self._poll_now.wait())
+
+    def _find_news(self) -> Listen | None:
+        """Return the operation that reports this node's servers, if the state needs one."""
+        node, boot, state = self._cluster.node, self._cluster.boot, self._cluster.known
+        if not state:
+            return None
+        reported, most = state.listeners.find(node, boot), share_ports(state.view)
+        try:
+            ports = find_ports(self._list_addresses())
+        except OSError:
+            return None  # the next round asks again
+        ports = merge_ports(ports, reported.ports, self._list_unsettled(), most)
+        leaving = {port for its in moving.list_all() if not its.source for port in its.ports}
+        parts = ports, tuple(sorted(leaving)[:most]), tuple(self._paths[: most // PORTS_PER_PATH])
+        # An operation that is still on its way may undo what the state says.
+        before, self._proposed = self._proposed or reported, Listening(node, boot, *parts)
+        return None if reported == before == self._proposed else Listen(node, boot, *parts)
+
+    async def _share_ports(self) -> None:
+        """Report this node's servers, and wait until all nodes know them."""
+        if news := self._find_news():
+            with contextlib.suppress(TimedOut):
+                await self._cluster.commit(news, timeout_s=REPORT_S)
+        else:
+            await wait_at_most(REPORT_S, self._cluster.wait_shared())
+
+    async def _release(self, localhost: Localhost, change: int) -> None:
+        """Let new servers go on when their clients can reach them."""
+        await self._share_ports()
+        await self._ask_director(Balance())
+        localhost.release(change)
+
+    async def _ask_director(self, request: Request[None]) -> None:
+        if director := self._cluster.state.view.init_node:
+            with contextlib.suppress(SsiError):  # the next director asks for itself
+                await wait_at_most(REPORT_S, self._rpc.ask(director, request))
+
+    async def _renew_connections(self) -> None:
+        """Keep this node's idle connections in the director's table."""
+        for count in itertools.count():
+            await asyncio.sleep(RENEW_S)
+            for address in [*self._served]:
+                await self._renew(address, half_closed=True)
+                if count % (LASTS_S / 4 // RENEW_S) == 0:
+                    await self._renew(address, half_closed=False)
+
+    async def _renew(self, address: str, *, half_closed: bool) -> None:
+        try:
+            found = list_connections(address, sockets.HALF_CLOSED if half_closed else sockets.OPEN)
+        except OSError:
+            return  # the next round is early enough
+        # A move tells the director itself, and must have the last word.
+        if found := [*{*found} - self._connections.list_moving()]:
+            node, packed = self._cluster.node, b"".join(found[:MOST])
+            await self._ask_director(RenewConnections(address, packed, node, half_closed))
+
+    async def _answer_renew(self, request: RenewConnections, _: Call) -> None:
+        async with self._routing:
+            if served := self._served.get(request.address):
+                connections = _split(request.connections, request.address)
+                with self._alone(request.address):
+                    served.renew(connections, request.node, half_closed=request.half_closed)
+
+    async def _answer_balance(self, _: Balance, __: Call) -> None:
+        async with self._routing:
+            self._balance(self._cluster.state)
+
+    def _list_addresses(self) -> list[str]:
+        """Return the addresses at which a server is reached from all nodes."""
+        return [*self._served, *(LOOPBACKS if features.LOCALHOST else ())]
 
     def _list_unsettled(self) -> set[Port]:
         """Return the ports of moves whose change the director must not learn of yet.
@@ -254,7 +384,7 @@ class ClusterAddress:
         except OSError as error:
             raise SsiError(f"the kernel does not list its sockets: {error}") from error
         # Until a process resumes here, its connections still belong to the source.
-        expected = self._connections.list_expected(request.living)
+        expected = self._connections.list_moving(request.living)
         connections = [one for one in connections if one not in expected]
         if len(connections) > MOST:
             logger.warning(
@@ -295,7 +425,7 @@ class ClusterAddress:
         """Return the nodes that listen at any of the addresses, by ports."""
         found: dict[Port, set[int]] = {}
         state = self._cluster.state
-        for address in self._served:
+        for address in self._list_addresses():
             for port, nodes in state.listeners.find_nodes(state.view, address).items():
                 found.setdefault(port, set()).update(nodes)
         return found

@@ -81,7 +81,7 @@ class Newcomer(Value):
 
 
 CONNECTED = "the process has TCP sockets: it moves only when it is told to"
-"""After a move, a client of the node's own address, or of 127.0.0.1, would not find the process."""
+"""After a move, a client of the node's own address would not find the process."""
 
 DISPATCHES = "the program starts jobs, which another node could not spread"
 

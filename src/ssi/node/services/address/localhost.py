@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""One localhost: ssid tells the kernel which node serves each port, and each socket of /run.
+
+The kernel does the rest (image/kernel/patches/localhost.patch), also while ssid is dead.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import logging
+import os
+import struct
+from collections.abc import Collection, Iterator, Sequence
+
+from ssi.common.addresses import LOOPBACKS, is_ipv6, loopback_alias, node_address, pack
+from ssi.node.base.routes import LOCAL, MAIN, Routes
+from ssi.node.cluster.state.listeners import Port, Protocol
+from ssi.node.cluster.state.state import State
+from ssi.node.objects.connections import sockets
+from ssi.node.objects.connections.connection import MAPPED, find_node
+from ssi.node.services.address.interface import LOOPBACK, SYSCTL
+
+logger = logging.getLogger(__name__)
+
+DEVICE = "/dev/localhost"
+MOVING = 255
+"""Stands in place of a node: the kernel lets the port's clients wait."""
+
+_HEAD = struct.Struct("=III12s")
+_COUNTS = struct.Struct("=QQ")
+_REPORTED = 0x4C70
+
+
+def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port, int]]:
+    """Yield each port of a loopback address, and its server if node `own` itself has none."""
+    leaving = {one.node: {*one.leaving} for one in state.listeners.list_living(state.view)}
+    for port, nodes in state.listeners.find_nodes(state.view, address).items():
+        staying = {node for node in nodes if port not in leaving[node]}
+        # The source of a move holds the packets of its own clients until the move has ended.
+        if not staying or port in leaving.get(own, ()):
+            yield port, MOVING
+        elif others := staying - {own}:
+            yield port, min(others)
+
+
+def render_table(state: State, own: int, addresses: Collection[str]) -> bytes:
+    """Return the table for the kernel of node `own`; `addresses` are the cluster's."""
+    ports = sorted(
+        port.number << 16 | (port.protocol is Protocol.UDP) << 9 | is_ipv6(address) << 8 | node
+        for address in LOOPBACKS
+        for port, node in choose_servers(state, own, address)
+    )
+    others = (one for one in state.listeners.list_living(state.view) if one.node != own)
+    paths = sorted((path, one.node) for one in others for path in one.paths)
+    return b"".join((
+        _HEAD.pack(own, len(addresses), len(ports), pack(loopback_alias(own, ipv6=True))),
+        *((MAPPED + pack(address))[-16:] for address in addresses),
+        struct.pack(f"={len(ports)}I", *ports),
+        *(bytes([node]) + os.fsencode(path) + b"\0" for path, node in paths),
+    ))  # fmt: skip
+
+
+class Localhost:
+    """The kernel's device."""
+
+    def __init__(self, node: int, interface: str, initial: Sequence[str]) -> None:
+        """`initial` are the addresses that the cluster was started with. Raises OSError."""
+        self._node = node
+        self._interface = interface
+        self._initial = initial
+        self._written: object = None
+        self._living: frozenset[int] | None = None
+        (SYSCTL / "conf" / interface / "route_localnet").write_text("1")
+        with Routes() as line:
+            line.add_address(loopback_alias(node, ipv6=True), LOOPBACK)
+        self.fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
+        """Is readable when a server has opened or closed since the last `read_counts`."""
+
+    def close(self) -> None:
+        """Leave the table as it is; no server waits for ssid any more."""
+        os.close(self.fd)
+
+    def read_counts(self) -> tuple[int, int]:
+        """Return the numbers of the last change of servers, and of the last one that waits."""
+        changed, awaited = _COUNTS.unpack(os.read(self.fd, _COUNTS.size))
+        return changed, awaited
+
+    def release(self, change: int) -> None:
+        """Let the servers up to this change return from listen() or bind()."""
+        fcntl.ioctl(self.fd, _REPORTED, change)
+
+    def update(self, state: State) -> None:
+        """Have the kernel's table and routes be as `state` says."""
+        wanted = state.listeners, state.view, state.addresses
+        if wanted == self._written:
+            return
+        living = frozenset(state.view.alive)
+        try:
+            self._add_routes(living - (self._living or set()) - {self._node})
+            addresses = state.addresses.find_all(self._initial)
+            os.write(self.fd, render_table(state, self._node, addresses))
+            if self._living is None or self._living - living:
+                _end_orphans(living)
+        except OSError as error:
+            logger.error("localhost: %s", error)
+        else:
+            self._written, self._living = wanted, living
+
+    def _add_routes(self, nodes: Collection[int]) -> None:
+        for node in nodes:
+            with Routes() as line:
+                # IPv4 has all of 127/8 in the table of local addresses, which comes first.
+                for ipv6, table in (False, LOCAL), (True, MAIN):
+                    line.set_route(
+                        loopback_alias(node, ipv6=ipv6), self._interface, table,
+                        source=loopback_alias(self._node, ipv6=ipv6),
+                        gateway=node_address(node, ipv6=ipv6),
+                    )  # fmt: skip
+
+
+def _end_orphans(living: Collection[int]) -> None:
+    """Reset the connections with dead nodes: a client of localhost expects no silent peer."""
+    sockets.destroy([
+        one for _, one in sockets.list_all(sockets.CONNECTED)
+        if (node := find_node(one.other)) and node not in living
+        and one.other == loopback_alias(node, ipv6=is_ipv6(one.other))
+    ])  # fmt: skip

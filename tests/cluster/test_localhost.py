@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""127.0.0.1, ::1 and the sockets of /run lead to a server on any node."""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from ssi.common.addresses import CLUSTER_ADDRESS
+from ssi.host.paths import TOP
+from support.clusters import Cluster, kill_daemon, wait_until
+from support.marks import slowly
+
+pytestmark = pytest.mark.reuses
+
+PROGRAM = (TOP / "tests/programs/localhost.py").read_text()
+REFUSED = "ConnectionRefusedError"
+
+# Opens ports for one client each, as FTP does, and has a client on another node connect at once.
+AT_ONCE = """
+import socket, subprocess, sys
+CLIENT = '''
+import socket, sys
+for port in sys.stdin:
+    print(socket.socket().connect_ex((sys.argv[1], int(port))), flush=True)
+'''
+argv = ["onnode", "3", "python3", "-c", CLIENT, sys.argv[1]]
+with subprocess.Popen(argv, stdin=-1, stdout=-1, text=True) as client:
+    for _ in range(10):
+        with socket.create_server((sys.argv[1], 0)) as server:
+            print(server.getsockname()[1], file=client.stdin, flush=True)
+            print(client.stdout.readline().strip(), end="")
+"""
+
+# The client shuts its half; the server answers when IPVS would have forgotten the connection.
+LATE = """
+import socket, subprocess, sys, time
+CLIENT = '''
+import socket, sys
+line = socket.create_connection((sys.argv[1], 7110), 200)
+line.shutdown(socket.SHUT_WR)
+print(sum(map(len, iter(lambda: line.recv(65536), b""))))
+'''
+with socket.create_server(("", 7110)) as server:
+    with subprocess.Popen(["onnode", "3", "python3", "-c", CLIENT, sys.argv[1]]):
+        with server.accept()[0] as line:
+            time.sleep(135)
+            line.sendall(bytes(10_000_000))
+"""
+
+
+def ask(cluster: Cluster, node: int, where: str, *environment: str) -> str:
+    argv = "env", *environment, "python3", "-c", PROGRAM, "ask", *where.split()
+    return cluster.run(node, *argv).strip()
+
+
+def hear(process: subprocess.Popen[bytes], *, prompt: bool = False) -> str:
+    assert process.stdin
+    assert process.stdout
+    if prompt:
+        process.stdin.write(b"\n")
+        process.stdin.flush()
+    return process.stdout.readline().decode().strip()
+
+
+@contextlib.contextmanager
+def running(
+    cluster: Cluster, node: int, words: str
+) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
+    """Yield a process of the program, and its first line."""
+    process = cluster.start(node, "python3", "-c", PROGRAM, *words.split())
+    try:
+        yield process, hear(process)
+    finally:
+        process.terminate()
+        process.communicate(timeout=60)
+
+
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+@pytest.mark.parametrize(
+    ("bound", "asked", "seen"),
+    [("127.0.0.1", "127.0.0.1", "127.0.0.1"), ("::1", "::1", "::1"),
+     ("::", "0.0.0.0", "::ffff:127.0.0.1"),
+     pytest.param("0.0.0.0", "::ffff:127.0.0.1", "127.0.0.1", marks=pytest.mark.slow)],
+)  # fmt: skip
+def test_a_server_sees_a_local_client(
+    trio: Cluster, kind: str, bound: str, asked: str, seen: str
+) -> None:
+    with running(trio, 2, f"serve {kind} {bound} 7100"):
+        assert ask(trio, 1, f"{kind} {asked} 7100") == f"node2 {seen} 1"
+        assert ask(trio, 3, f"{kind} {asked} 7100", f"SOURCE={asked}") == f"node2 {seen} 1"
+        if kind == "udp":
+            assert ask(trio, 3, f"udp {asked} 7100", "SIZE=60000") == f"node2 {seen} 60000"
+
+
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+def test_the_own_node_comes_first(trio: Cluster, kind: str) -> None:
+    where = f"{kind} 127.0.0.1 7101"
+    with running(trio, 2, f"serve {where}"), running(trio, 3, f"serve {where}"):
+        assert [ask(trio, node, where)[:5] for node in (1, 2, 3)] == ["node2", "node2", "node3"]
+        assert ask(trio, 1, where, "SSI_NET=local") == REFUSED
+        assert ask(trio, 3, where, "SSI_NET=local").startswith("node3")
+        for address in CLUSTER_ADDRESS, "192.168.50.2", "::1":
+            assert ask(trio, 3, f"{kind} {address} 7101") == REFUSED
+    wait_until(lambda: ask(trio, 1, where) == REFUSED, "the port is closed")
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", CLUSTER_ADDRESS])
+def test_a_port_is_reachable_when_listen_returns(trio: Cluster, address: str) -> None:
+    assert trio.python(2, AT_ONCE, address) == "0" * 10
+
+
+@pytest.mark.parametrize("server", [1, 2])
+def test_a_wildcard_server_answers_from_the_asked_address(trio: Cluster, server: int) -> None:
+    with running(trio, server, "serve udp 0.0.0.0 7102"):
+        for node, address in (2, CLUSTER_ADDRESS), (3, CLUSTER_ADDRESS), (3, f"node{server}"):
+            assert ask(trio, node, f"udp {address} 7102") == f"node{server} 192.168.50.{node} 1"
+
+
+def test_the_clusters_address_has_a_name(trio: Cluster) -> None:
+    assert trio.run(3, "getent", "hosts", "cluster").split() == [CLUSTER_ADDRESS, "cluster"]
+
+
+def test_sockets_in_run(trio: Cluster) -> None:
+    try:
+        with running(trio, 2, "serve tcp /run/one.sock"), running(trio, 2, "serve udp /run/two"):
+            assert ask(trio, 1, "tcp /var/run/one.sock") == "node2 unix 1"
+            assert ask(trio, 3, "udp /run/two", "SOURCE=/run/three") == "node2 unix 1"
+            assert ask(trio, 1, "tcp /run/one.sock", "SSI_NET=local") == "FileNotFoundError"
+            assert ask(trio, 1, "tcp /run/other.sock") == "FileNotFoundError"
+        with running(trio, 3, "serve tcp /run/one.sock"):
+            assert ask(trio, 2, "tcp /run/one.sock") == "node3 unix 1", "node2's file is stale"
+    finally:
+        trio.run(1, "sh", "-c", "rm -f /cluster/node*/run/one.sock /cluster/node*/run/t[wh][or]*")
+
+
+@pytest.mark.parametrize("where", ["tcp 127.0.0.1", "udp ::1", *slowly("tcp ::1", "udp 127.0.0.1")])
+def test_both_ends_move(trio: Cluster, where: str) -> None:
+    with contextlib.ExitStack() as stack:
+        _, server = stack.enter_context(running(trio, 1, f"serve {where} 7103"))
+        client, pid = stack.enter_context(running(trio, 2, f"keep {where} 7103"))
+        floods = [stack.enter_context(running(trio, n, f"flood {where} 7103"))[0] for n in (1, 3)]
+        for moved, node, serves in (server, 3, 3), (pid, 1, 3), (server, 2, 2):
+            trio.run(1, "migrate", str(node), moved)
+            assert hear(client, prompt=True).startswith(f"node{serves}")
+            if moved == server:
+                assert [*map(hear, floods)] == [f"node{serves}"] * 2
+        assert [hear(flood, prompt=True) for flood in floods] == ["done"] * 2
+
+
+@pytest.mark.slow
+def test_localhost_outlives_daemons_but_not_the_servers_node(trio: Cluster) -> None:
+    where = "tcp 127.0.0.1 7104"
+    with running(trio, 3, f"serve {where}"), running(trio, 2, f"keep {where}") as (client, _):
+        for node in 2, 3:
+            kill_daemon(trio, node)
+        assert ask(trio, 2, where).startswith("node3")
+        trio.crash(3)
+        wait_until(lambda: ":7104" not in trio.run(2, "ss", "-tn", "state", "established"), "reset")
+        assert hear(client, prompt=True) == "ConnectionAbortedError"
+        assert ask(trio, 2, where) == REFUSED
+    trio.restore(1, 2, 3)
+    with running(trio, 3, f"serve {where}"):
+        assert ask(trio, 2, where).startswith("node3")
+
+
+@pytest.mark.slow
+def test_a_half_closed_connection_lasts(trio: Cluster) -> None:
+    said = trio.try_run(2, "python3", "-c", LATE, CLUSTER_ADDRESS, timeout_s=240)
+    assert said.out == "10000000\n", said

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""localhost.py serve|ask|keep|flood KIND ADDRESS [PORT]: a server, and its clients.
+
+KIND is tcp or udp; an ADDRESS with a slash is a Unix socket. The server answers each message with
+its node, the client's address and the message's length.
+"""
+
+import os
+import select
+import socket
+import sys
+import time
+
+VERB, KIND, ADDRESS, *PORT = sys.argv[1:]
+FAMILY = socket.AF_UNIX if "/" in ADDRESS else socket.AF_INET6 if ":" in ADDRESS else socket.AF_INET
+TYPE = socket.SOCK_STREAM if KIND == "tcp" else socket.SOCK_DGRAM
+NAME = (ADDRESS, int(PORT[0])) if PORT else ADDRESS
+
+
+def answer(message, client):
+    with open("/proc/sys/kernel/hostname") as file:
+        return f"{file.read().strip()} {client[0] if PORT else 'unix'} {len(message)}".encode()
+
+
+def serve():
+    server = socket.socket(FAMILY, TYPE)
+    server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, KIND == "tcp")
+    server.bind(NAME)
+    if KIND == "tcp":
+        server.listen()
+    print(os.getpid(), flush=True)
+    while KIND == "udp":
+        message, client = server.recvfrom(65536)
+        server.sendto(answer(message, client), client)
+    lines = [server]
+    while True:
+        for line in select.select(lines, [], [])[0]:
+            if line is server:
+                lines.append(server.accept()[0])
+            elif message := line.recv(65536):
+                line.sendall(answer(message, line.getpeername()))
+            else:
+                lines.remove(line)
+                line.close()
+
+
+def connect():
+    line = socket.socket(FAMILY, TYPE)
+    line.settimeout(30)
+    if "SOURCE" in os.environ:
+        line.bind((os.environ["SOURCE"], 0) if PORT else os.environ["SOURCE"])
+    line.connect(NAME)
+    return line
+
+
+def ask(line):
+    line.send(bytes(int(os.environ.get("SIZE", "1"))))
+    return line.recv(100).decode()
+
+
+def keep():
+    """Ask at each line of input."""
+    line = connect()
+    print(os.getpid(), flush=True)
+    for _ in sys.stdin:
+        print(ask(line), flush=True)
+
+
+def flood():
+    """Ask by new sockets until there is input; print the nodes that have answered."""
+    nodes = {}
+    while not nodes or not select.select([0], [], [], 0)[0]:
+        with connect() as line:
+            node = ask(line).split()[0]
+        if node not in nodes:
+            nodes[node] = print(node, flush=True)
+        time.sleep(0.02)
+    print("done")
+
+
+try:
+    {"serve": serve, "ask": lambda: print(ask(connect())), "keep": keep, "flood": flood}[VERB]()
+except OSError as error:
+    print(type(error).__name__)
