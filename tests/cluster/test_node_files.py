@@ -149,7 +149,7 @@ def has_login(cluster: Cluster, node: int) -> bool:
 def test_who_is_logged_in_where(trio: Cluster) -> None:
     """The logins that wait on each node's console are in its own utmp.
 
-    The file is named, as trixie's `who` without one asks systemd-logind, which no node has.
+    The file is named, as trixie's `who` without one reads the sessions, which lack them.
     """
     for node in NODES:
         wait_until(partial(has_login, trio, node), f"node{node}'s login")

@@ -7,7 +7,7 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
@@ -57,6 +57,8 @@ class Cluster:
         self.changes = Changes()
         """Notified after each change of the state, and of the nodes that know the state."""
         self.on_change: list[OnChange] = []
+        self.before_up: list[Callable[[], Awaitable[None]]] = []
+        """The steps that the boot takes in the userland, before this node becomes a member."""
         self._members = members
         self._host = host
         self._said: Membership | None = None

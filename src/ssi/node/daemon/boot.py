@@ -147,13 +147,15 @@ class Boot:
         kernellog.quiet_console()
         await open_userland()
         await self._disk.join()
+        for step in self._cluster.before_up:
+            await step()
         await self._cluster.rise()
         self._report("ready")
         # The caller starts the node's services, which the first command may need.
         self._group.create_task(self._add_swap())
 
     async def _add_swap(self) -> None:
-        has_one = len(Path("/proc/swaps").read_text().splitlines()) > 1
+        has_one = self._settings.swap in Path("/proc/swaps").read_text().split()
         if has_one or not Path(self._settings.swap).is_block_device():
             return
         try:

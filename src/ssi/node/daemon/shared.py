@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from ssi.node.base import features
+from ssi.node.base.health import auto_restart
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.migration.space import ProcessSpace
@@ -20,6 +22,11 @@ from ssi.node.objects.queues.service import Queues
 from ssi.node.objects.syncs import Syncs
 from ssi.node.objects.unix.service import UnixSockets
 from ssi.node.porter.takeover import Taking
+from ssi.node.services.logins import publish_logins
+from ssi.node.services.mounts.commands import MountCommands
+from ssi.node.services.mounts.service import MountService
+from ssi.node.services.mounts.space import serve_space
+from ssi.node.services.sysctl import apply_settings
 from ssi.node.userland.launcher import Launcher
 
 
@@ -47,6 +54,12 @@ class Shared:
             self._parts.append(ipc.run)
         queues = Queues(cluster, ics, launcher, space.porter, space.rpc, space.device, taking)
         self._parts.append(queues.run)
+        mounts = MountService(cluster, ics, launcher)
+        MountCommands(cluster, ics, space.rpc, mounts)
+        serve_space(cluster, ics, launcher, mounts.local)
+        cluster.before_up += [apply_settings, mounts.boot]
+        self._parts.append(partial(auto_restart, "the mounts", mounts.run))
+        self._parts.append(partial(auto_restart, "the logins", partial(publish_logins, cluster)))
 
     async def run(self) -> None:
         """Run all services, once the root is mounted, until cancelled."""

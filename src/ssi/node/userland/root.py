@@ -187,7 +187,7 @@ def _release_loops() -> None:
 async def leave_root() -> None:
     """Unmount the root. No userland process may be left."""
     if is_mounted():  # the unmount of Linux 6.12's gfs2 may drop unwritten data
-        await run("sync", "-f", os.fspath(SYSROOT))
+        await run("sync")
     if is_mounted(USERLAND):
         await run("umount", os.fspath(USERLAND))
     with contextlib.suppress(OSError):  # the host's deadline decides

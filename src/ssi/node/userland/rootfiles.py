@@ -5,17 +5,22 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import errno
 import os
+import stat
 import struct
 
 from ssi.common.errors import ProtocolError
-from ssi.node.base.libc import LIBC
+from ssi.node.base.libc import LIBC, syscall
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.cluster.state.objects import Table, check_name
 from ssi.node.userland.root import SYSROOT
 
 _NAME = struct.Struct("=II8I")
 SIZE = _NAME.size
+
+_OPENAT2, _RESOLVE_IN_ROOT = 437, 0x10
+MAX_CONFIGURATION = 1 << 20
 
 
 def read_name(data: bytes) -> str:
@@ -52,3 +57,30 @@ def open_name(name: str) -> contextlib.AbstractContextManager[int]:
     """Return a context with a descriptor of a file of the root, by its name; raises OSError."""
     kind, words, handle = struct.unpack("=II32s", pack_name(name))
     return closing_fd(open_handle(kind, handle[: words * 4], os.O_RDONLY | os.O_NONBLOCK))
+
+
+def _open_in_root(path: str) -> contextlib.AbstractContextManager[int]:
+    """Return a context with a descriptor of a path in which absolute links stay in the root."""
+    how = struct.pack("=QQQ", os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC, 0, _RESOLVE_IN_ROOT)
+    with open_root() as root:
+        while True:
+            with contextlib.suppress(BlockingIOError):  # a rename has raced with ".."
+                return closing_fd(syscall(_OPENAT2, root, os.fsencode(path), how, len(how)))
+
+
+def read_configuration(path: str) -> str:
+    """Return a text file of the root; empty if it is missing or a device. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError), _open_in_root(path) as file:
+        status = os.fstat(file)
+        if status.st_size > MAX_CONFIGURATION:
+            raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
+        if stat.S_ISREG(status.st_mode):
+            return os.fsdecode(os.read(file, status.st_size))
+    return ""
+
+
+def list_configuration(directory: str) -> list[str]:
+    """Return the names in a directory of the root; none if it cannot be read."""
+    with contextlib.suppress(OSError), _open_in_root(directory) as file:
+        return os.listdir(file)
+    return []

@@ -12,6 +12,7 @@ from ssi.node.cluster.state.init import Init
 from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.listeners import Listeners
 from ssi.node.cluster.state.mirror import Mirror
+from ssi.node.cluster.state.mounts import Mounts
 from ssi.node.cluster.state.objects import Objects
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.registers import Registers
@@ -32,6 +33,7 @@ class State(Record):
     listeners: Listeners = dataclasses.field(default_factory=Listeners)
     addresses: Addresses = dataclasses.field(default_factory=Addresses)
     mirror: Mirror = dataclasses.field(default_factory=Mirror)
+    mounts: Mounts = dataclasses.field(default_factory=Mounts)
     timeline: Timeline = dataclasses.field(default_factory=Timeline)
 
     def apply(self, operation: Operation[Any]) -> State:

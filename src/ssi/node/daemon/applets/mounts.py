@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The applets behind the scripts mount, umount and df in /usr/local/bin."""
+
+from __future__ import annotations
+
+from ssi.node.cluster.rpc import FOREVER_S
+from ssi.node.daemon.applets.command import Invocation, applet, check_root
+from ssi.node.services.mounts.commands import Typed
+from ssi.node.services.mounts.space import sync_space
+
+
+@applet("mount")
+@applet("umount")
+async def _mount(call: Invocation) -> int:
+    request = call.request
+    check_root(request.uid, "change the mounts of all nodes")
+    typed = Typed([request.name, *request.argv[1:]], request.cwd or "/", request.pid)
+    outcome = await call.ics.ask(call.cluster.node, typed, timeout_s=FOREVER_S)
+    await call.output.error("".join(f"{request.name}: {line}\n" for line in outcome.lines))
+    return outcome.status
+
+
+@applet("sync-space")
+async def _sync_space(call: Invocation) -> int:
+    await sync_space(call.space.rpc)
+    return 0

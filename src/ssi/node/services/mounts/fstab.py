@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The lines of /etc/fstab, and the nodes that mount each line. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+import posixpath
+import re
+
+from ssi.common.errors import UsageError
+from ssi.common.nodes import MAX_NODE, parse_nodes
+from ssi.common.wire import Value
+from ssi.node.cluster.state.mounts import MAX_TEXT, Mount
+
+EVERY_NODE = tuple(range(1, MAX_NODE + 1))
+
+BUILT_IN = frozenset({
+    "/", "/proc", "/sys", "/sys/kernel/config", "/dev", "/dev/pts", "/dev/shm", "/dev/mqueue",
+    "/devfs", "/run", "/run/lock", "/run/shm", "/cluster",
+})  # fmt: skip
+"""The ramdisk provides these directories (make-userland)."""
+
+_TAG = re.compile("(PART)?(UUID|LABEL)=|ID=")
+
+
+class Line(Value):
+    """A mount, and the nodes that its option node= names, in their order."""
+
+    mount: Mount
+    nodes: tuple[int, ...] = ()
+
+
+def unescape(field: str) -> str:
+    """Return a field of fstab or mountinfo without its octal escapes."""
+    return re.sub(r"\\([0-3][0-7]{2})", lambda found: chr(int(found[1], 8)), field)
+
+
+def make_line(source: str, target: str, kind: str, options: str) -> Line:
+    """Return a line, with OpenSSI's options taken out of the mount; raises UsageError."""
+    if max(map(len, (source, target, kind, options))) > MAX_TEXT:
+        raise UsageError(f"a path or the options have more than {MAX_TEXT} characters")
+    kept, nodes = [], EVERY_NODE[:0]
+    for option in options.split(","):
+        if option == "node=*":
+            nodes = EVERY_NODE
+        elif option.startswith("node="):
+            parts = option.removeprefix("node=").split(":")
+            nodes = tuple(node for part in parts for node in sorted(parse_nodes(part)))
+        elif nodes and option.isdigit():
+            raise UsageError("colons separate the nodes of node=, as in node=1:3")
+        elif option not in {"", "chard", "csoft"}:
+            kept.append(option)
+    return Line(Mount(source, target, kind, ",".join(kept) or "defaults"), nodes)
+
+
+def _parse_line(fields: list[str]) -> Line:
+    if not 3 <= len(fields) <= 6 or not all(field.isdigit() for field in fields[4:]):
+        raise UsageError("expected SOURCE TARGET TYPE OPTIONS [DUMP [PASS]]")
+    source, target, kind, options = map(unescape, [*fields, ""][:4])
+    if "\0" in source + target + kind + options:
+        raise UsageError("a field has a null character")
+    if kind != "swap" and not target.startswith("/"):
+        raise UsageError(f"the mount point {target!r} is not an absolute path")
+    if _TAG.match(source):
+        source = source.replace('"', "")
+    return make_line(source, posixpath.normpath(target), kind, options)
+
+
+def parse_fstab(text: str) -> tuple[list[Line], list[str]]:
+    """Return the lines without those of built-in mounts, and an error for each bad line."""
+    lines, errors = [], []
+    for number, row in enumerate(text.splitlines(), 1):
+        if fields := re.sub(r"(^|\s)#.*", "", row).split():
+            try:
+                lines.append(_parse_line(fields))
+            except UsageError as error:
+                errors.append(f"/etc/fstab, line {number}: {error}")
+    return [line for line in lines if line.mount.target not in BUILT_IN], errors
+
+
+def is_bind(mount: Mount) -> bool:
+    """Return whether the source is a directory or file that gets a second name."""
+    return mount.has("bind", "rbind")
+
+
+def is_nfs(mount: Mount) -> bool:
+    """Return whether the source is an export of an NFS server."""
+    guessed = mount.kind == "auto" and re.match("[^/=]+:/", mount.source)
+    return mount.kind in {"nfs", "nfs4"} or bool(guessed)
+
+
+def is_device(source: str) -> bool:
+    """Return whether a source names a block device, by its path or by a tag such as UUID=."""
+    return source.startswith("/dev/") or bool(_TAG.match(source))
+
+
+def _is_disk(mount: Mount) -> bool:
+    is_file = not mount.source.startswith("//") and mount.source.startswith("/")
+    has_blocks = is_device(mount.source) or is_file or mount.has("loop") or mount.kind == "swap"
+    return has_blocks and not is_bind(mount) and not mount.kind.startswith("fuse.")
+
+
+def choose_nodes(line: Line, *, is_cluster_disk: bool = False) -> tuple[int, ...]:
+    """Return the nodes that each mount a line for themselves; raises UsageError.
+
+    Two kernels that mount one disk destroy its file system, unless they lock through the DLM.
+    """
+    mount = line.mount
+    if is_cluster_disk or not _is_disk(mount):
+        return line.nodes or EVERY_NODE
+    if not line.nodes:
+        raise UsageError(f"only one node may use {mount.source}: add the option node=N")
+    if line.nodes != EVERY_NODE:
+        return line.nodes[:1]  # OpenSSI's further nodes take over; here none does
+    if re.match("(PART)?UUID=|ID=", mount.source) or not is_device(mount.source):
+        raise UsageError(f"{mount.source} is the same disk on all nodes: replace node=* by node=N")
+    return EVERY_NODE
+
+
+def add_options(mount: Mount, options: str) -> Mount:
+    """Return a mount with further options; of two that contradict, mount(8) takes the later."""
+    words = [
+        word for word in f"{mount.options},{options}".split(",") if word not in {"", "remount"}
+    ]
+    once = list(dict.fromkeys(reversed(words)))[::-1]
+    return dataclasses.replace(mount, options=make_line("", "", "", ",".join(once)).mount.options)

@@ -1,0 +1,186 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Each node follows the table of shared mounts, and mounts its lines of /etc/fstab."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import logging
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.base.health import auto_restart
+from ssi.node.base.waiting import by_own_thread
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.state.mounts import MAX_MOUNTS, Mount, PutMount
+from ssi.node.cluster.state.view import NodeState
+from ssi.node.services.mounts import fstab, kernel
+from ssi.node.services.mounts.local import LocalMounts
+from ssi.node.userland.launcher import Launcher
+from ssi.node.userland.rootfiles import read_configuration
+
+logger = logging.getLogger(__name__)
+
+DONE = Path("/run/ssi/fstab-done")
+BOOT_S = 20.0
+"""The boot waits so long for its mounts; the remaining ones follow while the node is up."""
+COMMIT_S = 10.0
+
+
+class Follow(Request[Mapping[str, str]], kind="mounts-follow"):
+    """Asks a node to follow the table of shared mounts; the answer has the errors by target."""
+
+    retry: bool = False
+
+
+class MountOwn(Request[Sequence[str]], kind="mounts-own"):
+    """Asks a node to mount lines for itself, if they name that node; the answer has the errors."""
+
+    lines: Sequence[fstab.Line]
+
+
+class FindUser(Request[int], kind="mounts-user"):
+    """Asks a node for a process that uses the mount on `target`; the answer is 0 for none."""
+
+    target: str
+
+
+async def read_fstab() -> tuple[list[fstab.Line], list[str]]:
+    """Return the lines of /etc/fstab, and the errors in that file."""
+    try:
+        return fstab.parse_fstab(await by_own_thread(lambda: read_configuration("/etc/fstab")))
+    except OSError as error:
+        return [], [f"/etc/fstab: {error.strerror}"]
+
+
+class MountService:
+    """This node's part in the one mount table."""
+
+    def __init__(self, cluster: Cluster, ics: Ics, launcher: Launcher) -> None:
+        self._cluster = cluster
+        self.local = LocalMounts(launcher)
+        self._booting: asyncio.Task[None] | None = None
+        ics.serve(
+            Follow.answered_by(self._on_follow), MountOwn.answered_by(self._on_own),
+            FindUser.answered_by(self._on_find_user),
+        )  # fmt: skip
+
+    async def boot(self) -> None:
+        """Mount fstab and the shared mounts, once a boot."""
+        if DONE.exists():
+            return
+        self._booting = asyncio.create_task(auto_restart("/etc/fstab", self._boot))
+        if not (await asyncio.wait([self._booting], timeout=BOOT_S))[0]:
+            logger.warning("mounting takes over %.0f s: the boot continues meanwhile", BOOT_S)
+
+    async def _boot(self) -> None:
+        async with self.local.turn:
+            lines, errors = await read_fstab()
+            for error in errors:
+                logger.warning("%s", error)
+            for line in lines:
+                if not line.mount.has("noauto"):
+                    try:
+                        await self._boot_line(line)
+                    except SsiError as error:
+                        level = logging.INFO if line.mount.has("nofail") else logging.WARNING
+                        logger.log(level, "/etc/fstab: %s is skipped: %s", _name(line), error)
+            await self.local.follow(self._cluster.state.mounts)
+            DONE.touch()
+
+    async def _boot_line(self, line: fstab.Line) -> None:
+        if line.nodes and self._cluster.node not in line.nodes:
+            return
+        line = await self.resolve(line)
+        mounts = self._cluster.state.mounts
+        if known := mounts.find(line.mount.target):
+            await self.local.add(known)
+        elif not (shared := await self.find_shared(line)):
+            await self.mount_own(line)
+        elif shared.target not in mounts.unmounted:
+            await self.publish(shared)
+
+    async def resolve(self, line: fstab.Line, cwd: str = "/") -> fstab.Line:
+        """Return a line whose paths are absolute, and have no links."""
+        mount = line.mount
+        if mount.kind == "swap":
+            return line
+        source = (
+            await self.local.resolve(mount.source, cwd) if fstab.is_bind(mount) else mount.source
+        )
+        target = await self.local.resolve(mount.target, cwd)
+        return dataclasses.replace(
+            fstab.make_line(source, target, mount.kind, mount.options), nodes=line.nodes
+        )
+
+    async def find_shared(self, line: fstab.Line) -> Mount | None:
+        """Return the shared mount that a line asks for; None if the line is for single nodes."""
+        if line.mount.kind == "swap" or line.nodes not in {(), fstab.EVERY_NODE}:
+            return None
+        return await self.local.make_shareable(line.mount)
+
+    async def publish(self, mount: Mount) -> None:
+        """Mount here, and then enter the mount in the table. The caller holds the turn."""
+        await self.local.add(mount)
+        mounts = (await self._cluster.commit(PutMount(mount), timeout_s=COMMIT_S)).mounts
+        if mounts.find(mount.target) != mount:
+            await self.local.follow(mounts)
+            raise SsiError(
+                f"{mount.target}: another shared mount was first, or there are {MAX_MOUNTS} already"
+            )
+
+    async def mount_own(self, line: fstab.Line) -> None:
+        """Mount a line for this node, if it is this node's. The caller holds the turn."""
+        node = self._cluster.node
+        if (line.nodes and node not in line.nodes) or await self.local.is_mounted(
+            line.mount.target
+        ):
+            return
+        is_cluster_disk = bool(line.nodes and await self.local.identify(line.mount))
+        if node in fstab.choose_nodes(line, is_cluster_disk=is_cluster_disk):
+            await self.local.mount(line.mount)
+
+    async def run(self) -> None:
+        """Follow each change of the table, whose author may die before asking; until cancelled."""
+        if self._booting and not self._booting.done():
+            await self._booting  # so that a cancellation reaches it
+        while True:
+            async with self.local.turn:
+                followed = (await self._cluster.wait_known()).mounts
+                await self.local.follow(followed)
+            while self._cluster.state.mounts == followed:
+                await self._cluster.changes.wait()
+
+    @property
+    def _has_userland(self) -> bool:
+        """Whether this node mounts now. A node early in its boot reads the table later."""
+        is_going = self._cluster.state.view.state_of(self._cluster.node) is NodeState.GOINGDOWN
+        return (self._booting is not None or DONE.exists()) and not is_going
+
+    async def _on_follow(self, request: Follow, _: Call) -> Mapping[str, str]:
+        if not self._has_userland:
+            return {}
+        async with self.local.turn:
+            if request.retry:
+                self.local.failures.clear()
+            return await self.local.follow((await self._cluster.wait_known()).mounts)
+
+    async def _on_own(self, request: MountOwn, _: Call) -> Sequence[str]:
+        errors = []
+        for line in request.lines if self._has_userland else ():
+            try:
+                async with self.local.turn:
+                    await self.mount_own(line)
+            except SsiError as error:
+                errors.append(str(error))
+        return errors
+
+    async def _on_find_user(self, request: FindUser, _: Call) -> int:
+        return await by_own_thread(lambda: kernel.find_user(request.target)) or 0
+
+
+def _name(line: fstab.Line) -> str:
+    return line.mount.source if line.mount.kind == "swap" else line.mount.target

@@ -1,0 +1,196 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""All nodes have one mount table, one set of settings, one free space and one list of users."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.clusters import Cluster, answers, kill_daemon, run_in_ramdisk, wait_until
+from support.terminal import PASSWORD, attached
+
+NODES = (1, 2, 3)
+FAILED = 32
+
+
+def sh(cluster: Cluster, node: int, script: str) -> str:
+    return cluster.run(node, "sh", "-ec", script)
+
+
+def find_mounted(cluster: Cluster, target: str) -> list[int]:
+    """Return the nodes that have a mount on `target`."""
+    return [n for n in sorted(cluster.nodes()) if not cluster.try_run(n, "findmnt", target).status]
+
+
+def read_log(cluster: Cluster, node: int) -> str:
+    return (cluster.logs / f"node{node}.log").read_text()
+
+
+def test_a_bind_mount_is_on_all_nodes(trio: Cluster) -> None:
+    sh(trio, 1, "mkdir -p /srv/a /srv/b; echo here >/srv/a/file")
+    done = trio.try_run(2, "sh", "-c", "cd /srv; mount --bind a b")
+    assert (done.status, done.err) == (0, "")
+    assert [trio.run(node, "cat", "/srv/b/file") for node in NODES] == ["here\n"] * 3
+    assert trio.run(1, "onnode", "3", "cat", "/srv/b/file") == "here\n"
+    trio.run(3, "mount", "-o", "remount,ro", "/srv/b")
+    assert "Read-only" in trio.try_run(1, "touch", "/srv/b/file").err
+    trio.run(1, "touch", "/srv/a/file")
+    trio.run(1, "mount", "-o", "remount,rw", "/srv/b")
+    trio.run(2, "touch", "/srv/b/file")
+    trio.run(1, "onnode", "3", "umount", "/srv/b")
+    assert find_mounted(trio, "/srv/b") == []
+
+
+def test_a_mount_that_is_busy_on_one_node_stays_on_all(trio: Cluster) -> None:
+    sh(trio, 1, "mkdir -p /srv/a /srv/b; mount --bind /srv/a /srv/b")
+    pid = sh(trio, 3, "cd /srv/b; sleep 600 >/dev/null 2>&1 & echo $!").strip()
+    refused = trio.try_run(1, "umount", "/srv/b")
+    assert refused.status == FAILED
+    assert refused.err == f"umount: node 3: /srv/b: target is busy (process {pid})\n"
+    assert find_mounted(trio, "/srv/b") == [1, 2, 3]
+    trio.run(2, "umount", "-l", "/srv/b")
+    assert find_mounted(trio, "/srv/b") == []
+    trio.run(3, "kill", pid)
+
+
+def test_a_mount_of_one_node_says_so_and_keeps_a_shared_one_away(trio: Cluster) -> None:
+    sh(trio, 1, "mkdir -p /srv/a /srv/own")
+    done = trio.try_run(2, "mount", "-t", "tmpfs", "none", "/srv/own")
+    assert done.status == 0
+    assert "on node2 only" in done.err
+    refused = trio.try_run(1, "mount", "--bind", "/srv/a", "/srv/own")
+    assert refused.status == FAILED
+    assert "node 2: /srv/own: another file system is mounted there" in refused.err
+    assert find_mounted(trio, "/srv/own") == [2]
+    trio.run(2, "umount", "/srv/own")
+    assert "on node1 only" in trio.try_run(1, "mount", "--bind", "/proc", "/srv/own").err
+    trio.run(1, "umount", "/srv/own")
+    private = trio.try_run(1, "unshare", "--mount", "mount", "--bind", "/srv/a", "/srv/own")
+    assert (private.status, private.err) == (0, "")
+    assert find_mounted(trio, "/srv/own") == []
+
+
+def test_df_agrees(trio: Cluster) -> None:
+    def read_used_mib(node: int) -> int:
+        return int(trio.run(node, "df", "-m", "--output=used", "/").split()[1])
+
+    before = read_used_mib(2)
+    sh(trio, 1, "head -c 16M /dev/zero >/srv/large")
+    used = [read_used_mib(node) for node in (2, 3, 1)]
+    trio.run(1, "rm", "/srv/large")
+    assert min(used) >= before + 15
+    assert max(used) - min(used) <= 1
+
+
+FSTAB = """\
+UUID=0 / ext4 errors=remount-ro 0 1
+proc /proc proc defaults 0 0
+tmpfs /srv/each tmpfs size=1m 0 0
+tmpfs /srv/three tmpfs node=3 0 0
+tmpfs /srv/two tmpfs node=1:2 0 0
+tmpfs /srv/later tmpfs noauto,node=2
+/srv/a /srv/listed none bind 0 0
+/dev/loop0 /srv/disk ext4 defaults 0 0
+LABEL=missing /srv/disk ext4 node=3,nofail 0 0
+nonsense
+/dev/loop7 none swap sw,node=*
+"""
+SETTINGS = """\
+vm.max_map_count = 262144
+kernel.pid_max = 5000
+net.ipv4.conf.*.log_martians = 1
+-net.ipv4.conf.lo.log_martians
+vm.nonsense = 1
+"""
+
+
+def test_a_boot_applies_settings_and_mounts_and_a_crash_ends_logins(trio: Cluster) -> None:
+    sh(trio, 1, "cd /srv; mkdir -p a b each three two later listed disk; mount --bind a b")
+    trio.run(1, "tee", "/etc/fstab", given=FSTAB.encode())
+    trio.run(1, "tee", "/etc/sysctl.d/90-test.conf", given=SETTINGS.encode())
+    trio.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
+    with attached(trio, 3) as terminal:
+        terminal.log_in()
+        wait_until(lambda: "(node3)" in trio.run(1, "who"), "node 1 lists the login")
+        assert trio.run(2, "users") == "root\n"
+        assert " 1 user," in sh(trio, 2, "mkdir -p /run/systemd/system; uptime")
+        assert "node3" in trio.run(2, "w")
+        trio.crash(3)
+    wait_until(lambda: not trio.run(2, "who"), "the login has gone with its node")
+    trio.add(3)
+
+    keys = "vm.max_map_count", *(f"net.ipv4.conf.{one}.log_martians" for one in ("all", "lo"))
+    assert trio.run(3, "sysctl", "-n", *keys).split() == ["262144", "1", "0"]
+    assert run_in_ramdisk(trio, 3, "cat /proc/sys/kernel/pid_max").out != "5000\n"
+    names = "b", "each", "three", "two", "later", "disk"
+    assert [find_mounted(trio, f"/srv/{name}") for name in names] == [
+        [1, 2, 3],
+        [3],
+        [3],
+        [],
+        [],
+        [],
+    ]
+    wait_until(lambda: find_mounted(trio, "/srv/listed") == [1, 2, 3], "all have the new line")
+    log = read_log(trio, 3)
+    assert "line 2: kernel.pid_max is skipped: the cluster needs its own value" in log
+    assert "line 5: vm.nonsense is skipped: the kernel has no such key" in log
+    assert "50-pid-max" not in log
+    assert "/dev/loop7 is skipped: /dev/loop7: read swap header failed" in log
+    assert "/srv/disk is skipped: only one node may use /dev/loop0" in log
+    assert "/etc/fstab, line 10: expected" in log
+
+    sh(trio, 1, "sed -i '/loop0/d; /nonsense/d' /etc/fstab; mount -a; mount /srv/later")
+    assert [find_mounted(trio, f"/srv/{name}") for name in names[1:5]] == [
+        [1, 2, 3],
+        [3],
+        [1, 2],
+        [2],
+    ]
+    sh(trio, 1, ": >/etc/fstab; rm /etc/sysctl.d/90-test.conf; umount /srv/b /srv/listed")
+
+
+@pytest.mark.slow
+def test_a_new_daemon_knows_its_mounts_and_applies_no_setting_again(trio: Cluster) -> None:
+    sh(trio, 1, "mkdir -p /srv/a /srv/b; mount --bind /srv/a /srv/b")
+    sh(trio, 1, "echo vm.swappiness=7 >/etc/sysctl.conf")
+    kill_daemon(trio, 2)
+    trio.run(1, "umount", "/srv/b")
+    wait_until(lambda: answers(trio, 2), "node 2 answers")
+    assert find_mounted(trio, "/srv/b") == []
+    assert trio.run(2, "sysctl", "-n", "vm.swappiness") != "7\n"
+    trio.run(1, "rm", "/etc/sysctl.conf")
+
+
+@pytest.mark.slow
+def test_a_booting_node_skips_a_line_that_was_unmounted(trio: Cluster) -> None:
+    sh(trio, 1, "mkdir -p /srv/a /srv/b; echo '/srv/a /srv/b none bind' >/etc/fstab; mount /srv/b")
+    assert find_mounted(trio, "/srv/b") == [1, 2, 3]
+    trio.run(2, "umount", "/srv/b")
+    trio.crash(3)
+    trio.add(3)
+    assert find_mounted(trio, "/srv/b") == []
+    sh(trio, 1, ": >/etc/fstab")
+
+
+@pytest.mark.slow
+def test_a_further_gfs2_disk_is_found_under_any_name(trio: Cluster) -> None:
+    sh(
+        trio,
+        1,
+        "mkdir -p /srv/more; head -c 64M /dev/zero >/srv/image; losetup /dev/loop1 /srv/image",
+    )
+    sh(trio, 1, "mkfs.gfs2 -qOK -p lock_dlm -t ssi:more -j3 -J8 /dev/loop1")
+    refused = trio.try_run(1, "mount", "/dev/loop1", "/srv/more")
+    assert refused.status == FAILED
+    assert "node 2-3: " in refused.err
+    assert find_mounted(trio, "/srv/more") == []
+    for node in 2, 3:
+        trio.run(node, "losetup", f"/dev/loop{node}", "/srv/image")
+    trio.run(1, "mount", "/dev/loop1", "/srv/more")
+    sh(trio, 2, "echo here >/srv/more/file; head -c 4M /dev/zero >/srv/more/large")
+    assert trio.run(3, "cat", "/srv/more/file") == "here\n"
+    assert len({trio.run(node, "df", "--output=used", "/srv/more") for node in NODES}) == 1
+    trio.ssi("stop", str(trio.number), "3")
+    trio.run(2, "umount", "/dev/loop2")
+    assert find_mounted(trio, "/srv/more") == []
+    sh(trio, 1, "onall losetup -D; rm /srv/image")
