@@ -65,6 +65,13 @@ static void __attribute__((constructor)) find_functions(void)
 	spawn_by_path = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawnp");
 }
 
+/* AddressSanitizer refuses to start behind a preloaded library, which might replace malloc(). */
+const char *__asan_default_options(void); // NOLINT
+const char *__asan_default_options(void) // NOLINT
+{
+	return "verify_asan_link_order=0";
+}
+
 /* Whether the daemon is to be asked about a program; if so, `file` has the program's status. */
 static bool is_asked_about(const char *path, struct stat *file)
 {
