@@ -278,7 +278,7 @@ int main(int argc, char **argv)
 	struct session session = { .signals = -1, .credit = LOCAL_WINDOW };
 	mode_t mask = umask(0);
 	char *cwd = getcwd(NULL, 0);
-	char *request;
+	char *request, **const all = argv;
 	size_t size;
 
 	(void)umask(mask);
@@ -293,7 +293,10 @@ int main(int argc, char **argv)
 		return complain(TOP, strerror(errno));
 	}
 	session.manner = find_manner(session.name);
-	request = local_request(argv, environ, cwd ? cwd : "", mask, &size);
+	if (argv == all && !strcmp(session.name, "onall"))
+		request = local_own_request(argv, cwd ? cwd : "", mask, &size);
+	else
+		request = local_request(argv, environ, cwd ? cwd : "", mask, &size);
 	if (!request)
 		return explain(session.name, errno);
 	return run(&session, request, size);

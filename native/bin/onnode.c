@@ -317,10 +317,6 @@ static int explain(int error)
 	case ENOSYS:
 		dprintf(STDERR_FILENO, "%s: this is no node of a cluster: " LOCAL_DIRECTORY " is missing\n", name);
 		return 1;
-	case E2BIG:
-		dprintf(STDERR_FILENO, "%s: arguments and environment have over %d bytes\n", name,
-			LOCAL_MAX_REQUEST);
-		return NOT_EXECUTABLE;
 	case ETIMEDOUT:
 		dprintf(STDERR_FILENO, "%s: the node daemon does not answer\n", name);
 		return UNAVAILABLE;
@@ -567,7 +563,7 @@ int main(int argc, char **argv)
 	low = (int)syscall(__NR_signalfd4, -1, &all, sizeof(all), SFD_NONBLOCK | SFD_CLOEXEC);
 	signals = fcntl(low, F_DUPFD_CLOEXEC, OURS);
 	close(low);
-	request = local_request(argv, environ, cwd ? cwd : "", mask, &request_size);
+	request = local_own_request(argv, cwd ? cwd : "", mask, &request_size);
 	if (request)
 		request = realloc(request, request_size + sizeof(first_report));
 	/* A placeholder that gave up would tell its parent of an end that the child has not had. */

@@ -45,7 +45,7 @@ enum {
 	MAX_FDS = 64,
 	BACKLOG = 8,
 	MAX_STARTING = 256,
-	MAX_STRINGS = 1 << 20,
+	MAX_STRINGS = 7 << 20,	/* Linux takes 6 MiB at most, whatever the stack's limit is */
 	FILTERED_ERROR = 127,	/* what a shell's status says of a program that cannot be run */
 };
 

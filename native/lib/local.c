@@ -5,6 +5,7 @@
 #include <endian.h>
 #include <errno.h>
 #include <poll.h>
+#include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -85,6 +86,22 @@ char *local_request(char *const *argv, char *const *environment, const char *cwd
 	end = local_copy_strings(request + sizeof(fields), argv);
 	end = local_copy_strings(end, environment);
 	(void)strcpy(end, cwd);
+	return request;
+}
+
+char *local_own_request(char *const *argv, const char *cwd, mode_t mask, size_t *size)
+{
+	enum { WORDS = 64, BYTES = LOCAL_MAX_REQUEST / 4 * 3 };
+	const uint32_t abridged = htole32(LOCAL_ABRIDGED);
+	char *request = local_request(argv, environ, cwd, mask, size), *first[WORDS + 1] = { NULL };
+
+	if (request || errno != E2BIG)
+		return request;
+	for (size_t i = 0, length = 0; i < WORDS && argv[i] && (length += strlen(argv[i])) < BYTES; i++)
+		first[i] = argv[i];
+	request = local_request(first, first + WORDS, cwd, mask, size);
+	if (request)
+		memcpy(request + offsetof(struct local_fields, version), &abridged, sizeof(abridged));
 	return request;
 }
 

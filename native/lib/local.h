@@ -25,6 +25,7 @@
 
 enum {
 	LOCAL_VERSION = 1,
+	LOCAL_ABRIDGED = 2, /* in the place of the version */
 	LOCAL_MAX_REQUEST = 256 * 1024,
 	LOCAL_MAX_FRAME = 64 * 1024,
 	LOCAL_WINDOW = 64 * 1024,
@@ -51,6 +52,8 @@ int64_t local_deadline(void);
 bool local_pause(int64_t deadline);
 /* Returns a request in memory of its own, or NULL: E2BIG if it would be too long. */
 char *local_request(char *const *argv, char *const *environment, const char *cwd, mode_t mask, size_t *size);
+/* Like local_request(), for this process's own arguments. If they are too long, ssid reads /proc. */
+char *local_own_request(char *const *argv, const char *cwd, mode_t mask, size_t *size);
 /* Whether `error` means that the daemon is being restarted. */
 bool local_is_restart(int error);
 int local_send_frame(int fd, enum local_given kind, const void *data, size_t length);

@@ -72,6 +72,41 @@ def test_pipelines_over_several_nodes_lose_no_byte(trio: Cluster) -> None:
     assert len(set(sums)) == 1
 
 
+# Words and variables take 1.9 of the 2 MiB that Linux allows.
+LONG_COMMAND = """
+big=$(printf %0131000d 7); words=$(seq -f %0250g 6000); export A=$big B=$big
+set -- sh -c 'echo $# ${#1} ${#B} $(echo "$@" | md5sum) $(hostname)' sh "$big" '' $words
+"$@"; onnode 2 "$@"; onall --live -n 3 "$@" </dev/null
+set -- python3 -c 'import ssi.api as a, sys; a.migrate(3); a.migrate(1); print(len(sys.argv))'
+onnode 2 "$@" $words
+"""
+
+
+def test_arguments_have_linuxs_limits(trio: Cluster) -> None:
+    here, there, by_onall, moved = bash(trio, 1, LONG_COMMAND).splitlines()
+    assert here.startswith("6002 131000 131000 ")
+    assert there == here.replace("node1", "node2")
+    assert by_onall.endswith(here.replace("node1", "node3"))
+    assert moved == "6001"
+
+
+def test_long_commands_do_not_stay_in_ssids_memory(trio: Cluster) -> None:
+    def measure_kib(node: int) -> int:
+        script = f"{FIND_DAEMON} grep -E '^(RssAnon|VmSwap)' /proc/$daemon/status"
+        return sum(map(int, run_in_ramdisk(trio, node, script).out.split()[1::3]))
+
+    before = [measure_kib(node) for node in (1, 2)]
+    script = """
+        big=$(printf %0120000d 7); export {A..L}=$big
+        for n in {1..16}; do onnode 2 sleep 987 & done
+        until [ $(pgrep -c -xf 'sleep 987') = 16 ]; do sleep 0.2; done; echo ready; read
+        kill $(jobs -p); wait"""
+    with trio.start(1, "bash", "-c", script) as shell:
+        assert shell.stdout.readline() == b"ready\n"
+        grown = [measure_kib(node) - was for node, was in zip((1, 2), before, strict=True)]
+    assert max(grown) < 12_000
+
+
 def test_it_is_shown_once_and_as_what_it_is(trio: Cluster) -> None:
     script = """
         onnode 2 sleep 1000 & pid=$!

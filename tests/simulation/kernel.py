@@ -139,6 +139,7 @@ class Line:
     """A ghost's connection, as the applet's request and output. Orders outlive their ssid."""
 
     name, cwd, umask, uid, argv = "onnode", "/", 0, 0, ()
+    is_abridged = False
 
     def __init__(self, ghost, target):
         self.ssid, self.pid, self.inbox, self.environment = ghost.node.ssid, ghost.pid, self, {}

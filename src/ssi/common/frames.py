@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterator, Sequence
 
 from ssi.common.errors import ProtocolError
-from ssi.common.wire import Record
+from ssi.common.wire import Value
 
 DIRECTORY = "/run/ssi"
 """The socket's directory in the userland; where it is missing, there is no cluster."""
@@ -21,9 +21,14 @@ DIRECTORY = "/run/ssi"
 SOCKET_NAME = "ssid.sock"
 
 VERSION = 1
+ABRIDGED = 2
+"""In the place of the version: the request has only the first arguments, and no environment."""
 
 MAX_REQUEST = 256 * 1024
 """Bytes of a request at most, behind its length."""
+
+MAX_COMMAND = 6 * 2**20 + MAX_REQUEST
+"""Bytes of a command that goes to another node. Linux never takes more than 6 MiB."""
 
 MAX_FRAME = 64 * 1024
 """Bytes in a frame at most, behind its head."""
@@ -56,7 +61,18 @@ class Given(enum.IntEnum):
     REPORT = 5
 
 
-class Call(Record):
+class Packed(Value):
+    """The words behind a long command's first word, then its variables; each ends with a NUL.
+
+    As Python's strings, short words would take ten times the memory.
+    """
+
+    argc: int
+    envc: int
+    strings: bytearray
+
+
+class Call(Value):
     """A program's request: its own arguments, environment, working directory and umask."""
 
     argv: tuple[str, ...]
@@ -64,6 +80,8 @@ class Call(Record):
     cwd: str
     """Empty if the directory is gone."""
     umask: int
+    is_abridged: bool = False
+    packed: Packed | None = None
 
 
 def encode_call(
@@ -78,35 +96,46 @@ def encode_call(
     return LENGTH.pack(len(body)) + body
 
 
-def parse_length(data: bytes | bytearray) -> int:
+def encode_packed(argv: Sequence[str], packed: Packed, cwd: str, umask: int) -> bytes:
+    """Return a command whose words go on in `packed`, its length in front."""
+    fields = _FIELDS.pack(VERSION, len(argv) + packed.argc, packed.envc, umask)
+    words = b"".join(os.fsencode(word) + b"\0" for word in argv)
+    parts: list[bytes | bytearray] = [fields, words, packed.strings, os.fsencode(cwd) + b"\0"]
+    return b"".join([LENGTH.pack(sum(map(len, parts))), *parts])
+
+
+def parse_length(data: bytes | bytearray, most: int = MAX_REQUEST) -> int:
     """Return how long the request is, or raise ProtocolError."""
     (length,) = LENGTH.unpack(data)
-    if not _FIELDS.size < length <= MAX_REQUEST:
+    if not _FIELDS.size < length <= most:
         raise ProtocolError(f"a request of {length} bytes")
     return int(length)
 
 
-def parse_call(body: bytes) -> Call:
+def parse_call(body: bytes | bytearray) -> Call:
     """Return the request in `body`, without the length in front, or raise ProtocolError."""
     if len(body) <= _FIELDS.size or body[-1]:
         raise ProtocolError("a request whose last string does not end")
     version, argc, envc, umask = _FIELDS.unpack_from(body)
-    if version != VERSION:
+    if version not in {VERSION, ABRIDGED}:
         raise ProtocolError(f"a request of version {version}")
-    strings = body[_FIELDS.size : -1].split(b"\0")
-    if argc < 1 or argc + envc + 1 != len(strings):
-        raise ProtocolError(
-            f"{len(strings)} strings, but {argc} and {envc} and a directory are said"
-        )
+    count = body.count(0, _FIELDS.size)
+    if argc < 1 or argc + envc + 1 != count:
+        raise ProtocolError(f"{count} strings, but {argc} and {envc} and a directory are said")
     if umask > 0o777:
         raise ProtocolError(f"umask {umask:#o}")
-    texts = [os.fsdecode(string) for string in strings]
+    if len(body) > MAX_REQUEST:
+        start, end = body.index(0, _FIELDS.size) + 1, body.rindex(0, 0, -1) + 1
+        first, cwd = bytes(body[_FIELDS.size : start - 1]), bytes(body[end:-1])
+        packed = Packed(argc - 1, envc, bytearray(memoryview(body)[start:end]))
+        return Call((os.fsdecode(first),), {}, os.fsdecode(cwd), umask, packed=packed)
+    texts = [os.fsdecode(string) for string in bytes(body[_FIELDS.size : -1]).split(b"\0")]
     environment: dict[str, str] = {}
     for text in texts[argc:-1]:
         name, equals, value = text.partition("=")
         if name and equals:
             environment.setdefault(name, value)  # of two the first counts, as for getenv
-    return Call(tuple(texts[:argc]), environment, texts[-1], umask)
+    return Call(tuple(texts[:argc]), environment, texts[-1], umask, version == ABRIDGED)
 
 
 def encode_frame(kind: Reply | Given, data: bytes = b"") -> bytes:

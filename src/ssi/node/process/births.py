@@ -24,7 +24,7 @@ from ssi.node.process.device import Device
 from ssi.node.process.lifecycle.body import Body, Phase, on_drop
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.userland.launcher import LEADS, Program, Unanswered
-from ssi.node.userland.runner import receive_request
+from ssi.node.userland.runner import receive_request, releasing
 
 
 class Births:
@@ -70,7 +70,7 @@ class Births:
         session = parent if program.session else request.session
         fds: dict[int, int] = {}
         try:
-            with on_failure(lambda: self._bodies.apply(body, on_drop)):
+            with on_failure(lambda: self._bodies.apply(body, on_drop)), releasing(program):
                 above = await self._bodies.place(body, [parent], session, program.group)
                 if above.is_for_visitors:
                     program = dataclasses.replace(program, session=True, group=LEADS)
@@ -137,5 +137,5 @@ def _make_program(request: StartBody, command: frames.Call) -> Program:
         group=LEADS if request.group == caller.pid else request.group, blocked=request.blocked,
         ignored=request.ignored, limits=list(zip(limits[::2], limits[1::2], strict=True)),
         no_new_privileges=request.no_new_privileges, death_signal=request.death_signal,
-        named=request.named,
+        named=request.named, packed=command.packed,
     )  # fmt: skip

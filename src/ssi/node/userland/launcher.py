@@ -21,6 +21,7 @@ from pathlib import Path
 
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
+from ssi.common.frames import Packed
 from ssi.common.wire import Value
 from ssi.node.base.peer import read_peer
 from ssi.node.base.processes import is_ending, reap, start_process
@@ -111,6 +112,8 @@ class Program(Value):
     """The signal that the process gets when its parent ends."""
     named: bool = False
     """Whether the first argument is the program's path, and only the others are its argv."""
+    packed: Packed | None = None
+    """Further arguments, and variables."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -127,7 +130,8 @@ def _pack_start(
 ) -> tuple[bytes, bytes]:
     """Return the packet and the details."""
     uid, gid = program.effective or (program.uid, program.gid)
-    strings = [*program.argv, *(f"{k}={v}" for k, v in program.environment.items()), program.cwd]
+    packed = program.packed or Packed(0, 0, bytearray())
+    last = [*(f"{k}={v}" for k, v in program.environment.items()), program.cwd]
     if program.session:
         flags |= _Flag.SESSION
     if program.no_new_privileges:
@@ -140,16 +144,15 @@ def _pack_start(
         _Request.START, key.encode(), program.pid, program.blocked, program.ignored, program.uid,
         uid, program.gid, gid, program.umask, program.nice, flags, program.group,
         program.death_signal, len(program.limits), len(program.groups), len(numbers),
-        len(program.argv), len(program.environment),
+        len(program.argv) + packed.argc, packed.envc + len(program.environment),
     )  # fmt: skip
     values = [value & UNLIMITED for limit in program.limits for value in limit]
-    details = (
-        array.array("Q", values).tobytes()
-        + array.array("I", program.groups).tobytes()
-        + array.array("I", numbers).tobytes()
-        + b"".join(os.fsencode(string) + b"\0" for string in strings)
-    )
-    return packet, details
+    details: list[bytes | bytearray] = [
+        array.array("Q", values).tobytes(), array.array("I", [*program.groups, *numbers]).tobytes(),
+        *(os.fsencode(word) + b"\0" for word in program.argv), packed.strings,
+        *(os.fsencode(string) + b"\0" for string in last),
+    ]  # fmt: skip
+    return packet, b"".join(details)
 
 
 def check_program() -> None:

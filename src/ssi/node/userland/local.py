@@ -124,6 +124,8 @@ class Request:
     gid: int
     groups: tuple[int, ...]
     inbox: Inbox = dataclasses.field(default_factory=Inbox, repr=False, compare=False)
+    is_abridged: bool = False
+    """Only the caller's memory has the further arguments, and the environment."""
 
     @property
     def name(self) -> str:
@@ -304,7 +306,7 @@ class LocalServer:
             call = caller.call.result()
             request = Request(
                 call.argv, call.environment, call.cwd, call.umask,
-                peer.pid, peer.uid, peer.gid, peer.groups, caller.inbox,
+                peer.pid, peer.uid, peer.gid, peer.groups, caller.inbox, call.is_abridged,
             )  # fmt: skip
             # From here on the caller must not just retry: the request may have had an effect.
             caller.post(frames.encode_frame(Reply.ACCEPTED))

@@ -4,21 +4,28 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import contextlib
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from pathlib import Path
 from signal import NSIG
 from typing import Annotated
 
 from ssi.common import frames
-from ssi.common.errors import ProtocolError
+from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.wire import CHUNK, Record
 from ssi.node.cluster.ics.ics import Call, Request
-from ssi.node.userland.command import Command, start_in_userland
+from ssi.node.userland import local
+from ssi.node.userland.command import Child, Command, start_in_userland
 from ssi.node.userland.launcher import Launcher, Program
 
 NOT_EXECUTABLE, NOT_FOUND = 126, 127  # as a shell has it
 
 STDIN_WINDOW = frames.MAX_FRAME
 """Bytes of standard input that may be under way before the command has taken them."""
+
+_long_start = asyncio.Lock()
+"""Held during the start of a long command: each takes megabytes in the ssids of both nodes."""
 
 Id = Annotated[int, range(2**32 - 1)]
 Status = Annotated[int, range(256)]
@@ -47,7 +54,7 @@ class ToCommand(Record):
 
 
 class FromCommand(Record):
-    """Output, or the number of input bytes that the command has taken."""
+    """Output, or the number of input bytes that the command has taken; empty at its start."""
 
     stdout: bytes = b""
     stderr: bytes = b""
@@ -60,14 +67,63 @@ def split_request(request: bytes) -> tuple[bytes, list[Piece]]:
     return request[:CHUNK], [Piece(request[start : start + CHUNK]) for start in starts]
 
 
+@contextlib.asynccontextmanager
+async def encoding(
+    request: local.Request, argv: Sequence[str]
+) -> AsyncIterator[tuple[bytes, list[Piece]]]:
+    """Yield the caller's command in pieces, for the time of its start; raises OSError, SsiError.
+
+    `argv` is the command as far as the request has it.
+    """
+    if not request.is_abridged:
+        variables = [f"{name}={value}" for name, value in request.environment.items()]
+        yield split_request(frames.encode_call(argv, variables, request.cwd, request.umask))
+        return
+    async with _long_start:
+        first, rest = split_request(
+            frames.encode_packed(argv, _read_rest(request), request.cwd, request.umask)
+        )
+        try:
+            yield first, rest
+        finally:
+            rest.clear()
+
+
+def _read_rest(request: local.Request) -> frames.Packed:
+    """Return the arguments and variables that an abridged request lacks."""
+
+    def read(name: str) -> bytes:
+        with Path(f"/proc/{request.pid}/{name}").open("rb") as file:
+            data = file.read(frames.MAX_COMMAND)
+            # The caller may have ended, and its PID may be another user's.
+            if os.fstat(file.fileno()).st_uid != request.uid:
+                raise SsiError("a process that has changed its IDs cannot pass so long a command")
+        return data
+
+    words = read("cmdline").split(b"\0", len(request.argv))[-1]
+    variables = read("environ")
+    return frames.Packed(words.count(0), variables.count(0), bytearray().join([words, variables]))
+
+
+@contextlib.contextmanager
+def releasing(program: Program) -> Iterator[None]:
+    """Free a long command's memory after its start."""
+    try:
+        yield
+    finally:
+        if program.packed:
+            program.packed.strings.clear()
+
+
 async def receive_request(call: Call, request: bytes) -> frames.Call:
     """Return the request that begins with the piece `request`, or raise ProtocolError."""
-    length = frames.parse_length(request[: frames.LENGTH.size])
-    while len(request) < frames.LENGTH.size + length:
+    length = frames.parse_length(request[: frames.LENGTH.size], frames.MAX_COMMAND)
+    body = bytearray(request[frames.LENGTH.size :])
+    while len(body) < length:
         if (part := await call.receive(Piece)) is None:
             raise ProtocolError("the request has no end")
-        request += part.request
-    return frames.parse_call(request[frames.LENGTH.size :])
+        body += part.request
+    return frames.parse_call(body)
 
 
 async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
@@ -75,9 +131,16 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     request = await receive_request(call, run.request)
     program = Program(
         request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
-        request.umask,
+        request.umask, packed=request.packed,
     )  # fmt: skip
-    start = start_in_userland(launcher, program)
+    launch = start_in_userland(launcher, program)
+    started = asyncio.Event()
+
+    async def start(fds: Sequence[int]) -> Child:
+        with releasing(program):
+            child = await launch(fds)
+        started.set()
+        return child
 
     async def send(name: str, data: bytes) -> None:
         await call.send(FromCommand(stdout=data) if name == "stdout" else FromCommand(stderr=data))
@@ -86,7 +149,7 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
         await call.send(FromCommand(used=count))
 
     command = Command(send, send_used)
-    relaying = asyncio.create_task(_relay_input(call, command))
+    relaying = asyncio.create_task(_relay_input(call, command, started))
     try:
         return await command.run(start)
     except OSError as error:
@@ -96,8 +159,10 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
         relaying.cancel()
 
 
-async def _relay_input(call: Call, command: Command) -> None:
-    """Pass on input and signals."""
+async def _relay_input(call: Call, command: Command, started: asyncio.Event) -> None:
+    """Report the start, and then pass on input and signals."""
+    await started.wait()
+    await call.send(FromCommand())
     while (part := await call.receive(ToCommand)) is not None:
         if part.signal:
             command.kill(part.signal)

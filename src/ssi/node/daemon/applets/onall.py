@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import re
 from collections.abc import Iterable, Sequence
 
-from ssi.common import frames
 from ssi.common.changes import Credit
 from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import parse_nodes
@@ -22,7 +22,7 @@ from ssi.node.userland.runner import (
     Piece,
     RunCommand,
     ToCommand,
-    split_request,
+    encoding,
 )
 
 _ENOUGH = 2**62
@@ -41,6 +41,8 @@ class _Run:
         self._credit = Credit(STDIN_WINDOW)
         self._stream: Stream[int] | None = None
         self._opened = asyncio.Event()
+        self.begun = asyncio.Event()
+        """Set once the node has started the command, or has failed to."""
 
     async def follow(self, ics: Ics, command: RunCommand, rest: Sequence[Piece]) -> None:
         """Run the command to its end."""
@@ -60,9 +62,11 @@ class _Run:
             self.outcome = Outcome(FAILED, f"node{self.node}: {error}")
         finally:
             self._opened.set()
+            self.begun.set()
             self._credit.add(_ENOUGH)  # no sender need wait for credit
 
     async def _take(self, part: FromCommand) -> None:
+        self.begun.set()
         if part.used:
             self._credit.add(part.used)
         for name, data in ("stdout", part.stdout), ("stderr", part.stderr):
@@ -132,13 +136,16 @@ async def _onall(call: Invocation) -> int:
     text_reader = Live if options.live else Folded
     reader = Json(call.output) if options.json else text_reader(call.output)
     runs = [_Run(node, reader) for node in nodes]
-    environment = [f"{name}={value}" for name, value in request.environment.items()]
-    first, rest = split_request(frames.encode_call(argv, environment, request.cwd, request.umask))
+    starting = contextlib.AsyncExitStack()
+    first, rest = await starting.enter_async_context(encoding(request, argv))
     start = RunCommand(request.uid, request.gid, request.groups, first)
-    async with asyncio.TaskGroup() as group:
+    async with starting, asyncio.TaskGroup() as group:
         relaying = [group.create_task(relay(request, runs))
                     for relay in (_relay_signals, _relay_input)]  # fmt: skip
         following = [group.create_task(run.follow(call.ics, start, rest)) for run in runs]
+        for run in runs:
+            await run.begun.wait()
+        await starting.aclose()
         await asyncio.wait(following)
         for task in relaying:
             task.cancel()

@@ -13,7 +13,6 @@ import secrets
 import signal
 from collections.abc import Sequence
 
-from ssi.common import frames
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, UsageError
 from ssi.node.base.caller import parse_caller, read_limits
 from ssi.node.base.pids import origin_of
@@ -29,7 +28,7 @@ from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hell
 from ssi.node.process.pins import pin_process
 from ssi.node.services.leveller.service import Leveller
 from ssi.node.userland.local import Output, Request
-from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, split_request
+from ssi.node.userland.runner import NOT_EXECUTABLE, NOT_FOUND, Piece, encoding
 
 logger = logging.getLogger(__name__)
 
@@ -119,9 +118,10 @@ class Onnode:
         )
         try:
             _check_parent(int(fields[1]), named=request.name == "place" and not known)
-            failure = await self._start(
-                ghost, request, command, fields, hello, pinned=options.pin, may_run=bool(known)
-            )
+            async with encoding(request, command) as pieces:
+                failure = await self._start(
+                    ghost, request, pieces, fields, hello, pinned=options.pin, may_run=bool(known)
+                )
         except BaseException:
             # The command may have been started all the same, if the caller was killed meanwhile.
             self._ghosts.apply(ghost, on_end)
@@ -156,8 +156,8 @@ class Onnode:
         return node
 
     async def _start(
-        self, ghost: Ghost, request: Request, command: list[str], fields: Sequence[str],
-        hello: Hello, *, pinned: bool, may_run: bool,
+        self, ghost: Ghost, request: Request, pieces: tuple[bytes, list[Piece]],
+        fields: Sequence[str], hello: Hello, *, pinned: bool, may_run: bool,
     ) -> StartFailure | None:  # fmt: skip
         """Have the body started, given the caller's stat; raises OSError if it has ended.
 
@@ -166,9 +166,7 @@ class Onnode:
         pid, named = request.pid, request.name == "place"
         parent, group, session, tty = map(int, fields[1:5])
         status = read_status(pid)
-        variables = [f"{name}={value}" for name, value in request.environment.items()]
-        encoded = frames.encode_call(command, variables, request.cwd, request.umask)
-        first, rest = split_request(encoded)
+        first, rest = pieces
         start = StartBody(
             ghost.id, parse_caller(status), parent, group, session, tty, int(fields[NICE]),
             read_limits(pid), status.get("NoNewPrivs") == ["1"], hello.blocked,
