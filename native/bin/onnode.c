@@ -32,6 +32,7 @@
 #include "ghost.h"
 #include "mirror.h"
 #include "../lib/closed.h"
+#include "../lib/ghostly.h"
 #include "../lib/local.h"
 
 #define HOMECOMING "/usr/lib/ssi/homecoming"
@@ -550,6 +551,7 @@ int main(int argc, char **argv)
 	bool has_body;
 	int low;
 
+	mark_as_ghost();
 	(void)umask(mask);
 	name = slash ? slash + 1 : argv[0];
 	places = !strcmp(name, "place") && argc > PLACED;

@@ -9,15 +9,30 @@
 #include <signal.h>
 #include <stddef.h>
 #include <string.h>
+#include <sys/ptrace.h>
 #include <sys/syscall.h>
 #include <sys/types.h>
 #include <unistd.h>
+
+#include "../lib/ghostly.h"
 
 #define FILTER_LOAD(field) BPF_STMT(BPF_LD | BPF_W | BPF_ABS, (uint32_t)offsetof(struct seccomp_data, field))
 #define FILTER_IF(how, value, yes, no) BPF_JUMP(BPF_JMP | (how) | BPF_K, value, yes, no)
 #define FILTER_RETURN(value) BPF_STMT(BPF_RET | BPF_K, value)
 
 enum { FILTER_NO_SIGNAL = 0 };
+
+/* Returns the verdict that holds a call only if its first or second argument names a ghost. */
+static uint32_t hold_for_ghost(uint32_t argument)
+{
+	return kernel_knows_ghosts() ? SECCOMP_RET_USER_NOTIF | 0x5510 | argument : SECCOMP_RET_ALLOW;
+}
+
+/* Whether a ghost's kernel has the right answer to a call that sends no signal. */
+static bool suits_ghost(uint32_t number)
+{
+	return number == __NR_getpgid || number == __NR_getsid || number == __NR_pidfd_open;
+}
 
 /*
  * Bits of an identifier that say of which node, in which life, an IPC object is (kernel.ipc_range,
@@ -90,7 +105,7 @@ static void filter_ipc(struct sock_filter *code, uint32_t range)
 
 int filter_install(uint32_t first, uint32_t range)
 {
-	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 22 + IPC_BLOCK };
+	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 28 + IPC_BLOCK };
 	const uint32_t end = first + (1U << PID_BITS);
 	struct sock_filter code[HEAD + CALLS * EACH + 1];
 	struct sock_fprog program = { .filter = code };
@@ -129,9 +144,16 @@ int filter_install(uint32_t first, uint32_t range)
 	/* ssid finds out which process the descriptor names. */
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_pidfd_send_signal, 0, 1);
 	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_USER_NOTIF);
+	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, __NR_ptrace, 0, 5);
+	code[at++] = (struct sock_filter)FILTER_LOAD(args[0]);
+	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, PTRACE_ATTACH, 1, 0);
+	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, PTRACE_SEIZE, 0, 1);
+	code[at++] = (struct sock_filter)FILTER_RETURN(hold_for_ghost(1));
+	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_ALLOW);
 	for (size_t i = 0; i < CALLS; i++) {
 		const struct filter_call *call = &FILTER_CALLS[i];
 		uint32_t self = call->number == __NR_kill ? SECCOMP_RET_USER_NOTIF : SECCOMP_RET_ALLOW;
+		bool stays = call->signal || suits_ghost(call->number);
 		const struct sock_filter block[EACH] = {
 			FILTER_IF(BPF_JEQ, call->number, 0, EACH - 1),
 			FILTER_LOAD(args[call->argument]),
@@ -144,7 +166,7 @@ int filter_install(uint32_t first, uint32_t range)
 			FILTER_LOAD(args[call->signal]),
 			FILTER_IF(BPF_JEQ, call->signal ? SIGSTOP : UINT32_MAX, 0, 1),
 			FILTER_RETURN(SECCOMP_RET_USER_NOTIF),
-			FILTER_RETURN(SECCOMP_RET_ALLOW),
+			FILTER_RETURN(stays ? SECCOMP_RET_ALLOW : hold_for_ghost(call->argument)),
 		};
 
 		memcpy(&code[at], block, sizeof(block));

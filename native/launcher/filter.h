@@ -24,7 +24,8 @@ enum {
  *
  * The filter checks the PID argument of each listed call. The kernel handles 0 (the caller), this
  * node's PIDs, and the low PIDs that every node has. The filter still holds kill(0), which means
- * the caller's own group, and SIGSTOP, which a ghost of this node could not pass on.
+ * the caller's own group, and SIGSTOP, which a ghost of this node could not pass on. A
+ * patched kernel also holds the calls on a ghost's limits and scheduling, and a tracer's attach.
  */
 int filter_install(uint32_t first, uint32_t range);
 

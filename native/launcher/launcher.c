@@ -40,6 +40,7 @@
 
 #include "filter.h"
 #include "launcher.h"
+#include "../lib/ghostly.h"
 
 enum {
 	MAX_FDS = 64,
@@ -61,6 +62,7 @@ struct job {
 	int failures;	/* until the child's exec: a pipe that the exec closes; then -1 */
 	bool ended, changed;
 	int status;
+	struct rusage usage;
 	struct job *next;
 };
 
@@ -113,9 +115,9 @@ static struct job **find_job(const char *key)
 
 /* -- replies to ssid -------------------------------------------------------------------------- */
 
-static void reply(uint32_t kind, const char *key, pid_t pid, int status, int fd)
+static void reply(uint32_t kind, const char *key, const struct job *job, int fd)
 {
-	struct launcher_reply_packet packet = { .kind = kind, .pid = pid, .status = status };
+	struct launcher_reply_packet packet = { .kind = kind };
 	struct iovec part = { .iov_base = &packet, .iov_len = sizeof(packet) };
 	union {
 		struct cmsghdr head;
@@ -124,6 +126,11 @@ static void reply(uint32_t kind, const char *key, pid_t pid, int status, int fd)
 	struct msghdr message = { .msg_iov = &part, .msg_iovlen = 1 };
 
 	memcpy(packet.key, key, strlen(key));
+	if (job) {
+		packet.pid = job->pid;
+		packet.status = job->status;
+		packet.usage = job->usage;
+	}
 	if (fd >= 0) {
 		memcpy(CMSG_DATA(&control.head), &fd, sizeof(fd));
 		message.msg_control = &control;
@@ -139,12 +146,12 @@ static void tell(const struct job *job)
 	if (job->failures >= 0)
 		return;
 	if (job->ended) {
-		reply(LAUNCHER_ENDED, job->key, job->pid, job->status, -1);
+		reply(LAUNCHER_ENDED, job->key, job, -1);
 		return;
 	}
-	reply(LAUNCHER_STARTED, job->key, job->pid, job->status, -1);
+	reply(LAUNCHER_STARTED, job->key, job, -1);
 	if (job->changed)
-		reply(LAUNCHER_CHANGED, job->key, job->pid, job->status, -1);
+		reply(LAUNCHER_CHANGED, job->key, job, -1);
 }
 
 static int open_server(const char *path)
@@ -291,6 +298,7 @@ static int become(const struct spec *spec)
 /* In the child: becomes a new launcher, without the parent's kept descriptors and jobs. */
 static void __attribute__((noreturn)) stand_in(const struct request *request, int failures)
 {
+	mark_as_ghost();
 	close(server);
 	server = request->fds[0];
 	/* Listen again, so that a client sees the stand-in as its peer. */
@@ -492,10 +500,11 @@ static void check_starts(void)
 
 static void reap(void)
 {
+	struct rusage usage;
 	int status;
 	pid_t pid;
 
-	while (!has_strangers && (pid = waitpid(-1, &status, WNOHANG | WUNTRACED | WCONTINUED)) > 0) {
+	while (!has_strangers && (pid = wait4(-1, &status, WNOHANG | WUNTRACED | WCONTINUED, &usage)) > 0) {
 		check_starts();	/* report a child's start or failure before its end */
 		for (struct job *job = jobs; job; job = job->next) {
 			if (job->ended || job->pid != pid)
@@ -503,6 +512,7 @@ static void reap(void)
 			job->changed = true;
 			job->ended = WIFEXITED(status) || WIFSIGNALED(status);
 			job->status = status;
+			job->usage = usage;
 			tell(job);
 		}
 	}
@@ -664,8 +674,8 @@ static void greet(void)
 	for (const struct job *job = jobs; job; job = job->next)
 		tell(job);
 	for (const struct kept *one = kept; one; one = one->next)
-		reply(LAUNCHER_KEPT, one->key, 0, 0, one->fd);
-	reply(LAUNCHER_LISTED, "", 0, 0, -1);
+		reply(LAUNCHER_KEPT, one->key, NULL, one->fd);
+	reply(LAUNCHER_LISTED, "", NULL, -1);
 }
 
 static void serve_forever(void)
@@ -738,6 +748,7 @@ static int be_again(void)
 	/* Listen again, so that a client sees the stand-in as its peer. */
 	if (server < 0 || listen(server, BACKLOG) || mlockall(MCL_CURRENT) || settle())
 		return fail("again");
+	mark_as_ghost();
 	has_strangers = true;
 	serve_forever();
 }

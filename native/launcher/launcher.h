@@ -7,6 +7,7 @@
 #define SSI_LAUNCHER_H
 
 #include <stdint.h>
+#include <sys/resource.h>
 
 enum { LAUNCHER_KEY = 64, LAUNCHER_MAX_PACKET = 4096 };
 
@@ -67,6 +68,7 @@ struct launcher_reply_packet {
 	uint32_t kind;
 	char key[LAUNCHER_KEY];
 	int32_t pid, status;
-};
+	struct rusage usage;	/* of an ended child, and of the children that it has reaped */
+} __attribute__((packed));
 
 #endif

@@ -355,7 +355,7 @@ def test_wrong_words(trio: Cluster, command: str, said: str) -> None:
 def test_a_program_survives_its_parents_end_while_ssid_places_it(trio: Cluster) -> None:
     # The trace holds the program just before it unblocks its signals.
     script = (
-        "strace -fqq -o /dev/null -e inject=prctl:delay_enter=1s:when=3 "
+        "strace -fqq -o /dev/null -e inject=prctl:delay_enter=1s:when=4 "
         "sh -c 'onnode 1 echo alive & sleep 0.5'"
     )
     assert trio.run(1, "sh", "-c", script) == "alive\n"

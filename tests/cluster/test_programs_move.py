@@ -170,7 +170,7 @@ print("moved", *moved.values())
 
 @pytest.fixture(scope="module")
 def packages(trio: Cluster) -> None:
-    install_packages(trio, "gcc", "libc6-dev", "make", "python3-numpy", "sqlite3")
+    install_packages(trio, "gcc", "gdb", "libc6-dev", "make", "python3-numpy", "sqlite3")
 
 
 @pytest.fixture(scope="module")
@@ -599,3 +599,23 @@ def test_who_leads_a_session(trio: Cluster, last: int, what: str) -> None:
 def count_interrupts(worker: Worker) -> int:
     """Return how often the program has reported SIGINT: its stack has one frame."""
     return sum("  File " in line for line in worker.lines)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("packages")
+@pytest.mark.parametrize("sanitizer", ["address", "thread"])
+def test_a_sanitized_program_runs_below_bash_ll(trio: Cluster, sanitizer: str) -> None:
+    script = f"""
+        echo 'int main(void) {{ return 7; }}' | gcc -fsanitize={sanitizer} -x c -o /root/seven -
+        bash-ll -c '/root/seven; echo $?; ASAN_OPTIONS=detect_leaks=0 /root/seven; echo $?'"""
+    assert trio.run(1, "bash", "-c", script) == "7\n7\n"
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("packages")
+def test_gdb_reaches_a_process_from_any_node(trio: Cluster) -> None:
+    script = """
+        sleep 600 & until [ $(cat /proc/$!/comm) = sleep ]; do sleep 0.1; done; migrate 2 $!
+        for node in 1 2 3; do onnode $node gdb -batch -ex bt -p $! 2>&1; done; kill $!"""
+    said = trio.try_run(1, "bash", "-c", script, timeout_s=300).out
+    assert said.count(" in nanosleep ") == 3, said

@@ -83,6 +83,9 @@ class Client:
     def change_of(self, key):
         return self._jobs[key][1]
 
+    def usage_of(self, _):
+        return ()
+
     def pid_of(self, key):
         pid, status = self.job_of(key) or (None, None)
         return pid if status is None else None

@@ -37,7 +37,9 @@ def test_a_page_formats_and_its_references_exist(page: str) -> None:
 
 def test_each_command_of_a_node_has_a_page() -> None:
     paths = (*compiled.LINKS, *(product.name for product in compiled.PRODUCTS))
-    assert {f"{Path(path).name}.1" for path in paths if "bin/" in path} <= set(NODE)
+    # /usr/local/bin has wrappers, whose tools have their own pages.
+    commands = [path for path in paths if "bin/" in path and "local/" not in path]
+    assert {f"{Path(path).name}.1" for path in commands} <= set(NODE)
 
 
 def test_libssi_has_each_function_of_the_header() -> None:

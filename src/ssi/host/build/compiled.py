@@ -92,6 +92,7 @@ PRODUCTS = (
     Product("usr/bin/checkpoint", _list_c("bin/checkpoint bin/saved lib/local"), STATIC),
     Product(RESTART, _list_c("bin/restart bin/saved lib/local"), STATIC),
     Product("usr/bin/bash-ll", _list_c("bin/bash-ll"), STATIC),
+    Product("usr/lib/ssi/attach", _list_c("bin/attach"), STATIC),
     Product(
         f"{CRIU}/ssi.so",
         _list_c(f"criu/plugin criu/become criu/loose criu/pagesource criu/transfer {_TRACER}"),
@@ -145,6 +146,9 @@ LINKS = {
         f"{CRIU_WITHOUT}/{name}": f"../{Path(CRIU).name}.preload.so"
         for name in ("libgnutls.so.30", "libnftables.so.1", "libnet.so.1")
     },
+    # Each path leads through a directory of the tool's package: without the tool, the link dangles.
+    "usr/local/bin/gdb": "../../share/gdb/syscalls/../../../lib/ssi/attach",
+    "usr/local/bin/strace": "../../share/doc/strace/../../../lib/ssi/attach",
     "usr/bin/fast": Path(ONNODE).name,
     "usr/lib/ssi/place": os.path.relpath(ONNODE, "usr/lib/ssi"),
     **{name: os.path.relpath(COMMAND, Path(name).parent) for name in COMMAND_NAMES},

@@ -40,6 +40,7 @@ from ssi.node.process.location import Locator
 from ssi.node.process.pidfds import Pidfds
 from ssi.node.process.remotefiles import RemoteFiles
 from ssi.node.process.standins import StandIns
+from ssi.node.process.tracers import Tracers
 from ssi.node.userland.launcher import Launcher
 
 logger = logging.getLogger(__name__)
@@ -67,6 +68,7 @@ class ProcessSpace:
         self.foreign = Foreign(cluster, self.rpc, launcher, self.locator, ics)
         self.listener = Listener(self.foreign.judge, self.porter)
         Attributes(self.foreign, ics)
+        Tracers(self.foreign, self.locator, launcher)
         self._barrier = Barrier()
         family = Family(self.rpc, self.locator, ics)
         self._held = Held(family, launcher, ics)

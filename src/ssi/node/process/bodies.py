@@ -122,7 +122,10 @@ class Bodies(Driver[Body]):
                 asyncio.get_running_loop().call_later(CLOSES_S, self.apply, body, life.on_waited)
             case Do.REPORT_GROUPS:
                 faults.hit("body-ended")
-                self._then(self.report_groups(), body, life.on_groups_reported)
+                usage = self._stand_ins.client_of(body.parent).usage_of(body.job)
+                self._then(
+                    self.report_groups(), body, lambda it: life.on_groups_reported(it, usage)
+                )
             case Do.HANG_UP:
                 self._then(self._hang_up(body), body, life.on_hung_up)
             case Do.KILL:

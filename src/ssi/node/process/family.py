@@ -25,6 +25,7 @@ from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import is_ending
 from ssi.node.base.smallfiles import read_text, write_bytes
 from ssi.node.base.tasks import Tasks
+from ssi.node.base.usage import raise_total
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
@@ -256,6 +257,7 @@ class Family:
         if settled := self._settled.get(parent):
             await settled.wait()
         if (ghost := self._ghosts.find(pid)) and ghost.stands_below(parent):
+            raise_total(pid, request.usage)
             self._ghosts.apply(ghost, life.on_status, status)
             await self._ghosts.follow_change(ghost)
         elif is_final(status) and self.locator.find(parent) == self.locator.node:

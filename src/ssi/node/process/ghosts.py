@@ -19,6 +19,7 @@ from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base import exits, faults
 from ssi.node.base.caller import MAX_PID, read_caller
 from ssi.node.base.processes import kill, start_of
+from ssi.node.base.usage import raise_total, read_total
 from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
@@ -27,6 +28,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.porter.porter import Porter
 from ssi.node.process import messages
 from ssi.node.process.driver import Driver
+from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
 from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
@@ -35,6 +37,7 @@ from ssi.node.process.orders import (
     CONTINUED,
     Order,
     Report,
+    is_final,
     pack_order,
     parse_report,
     parse_signal,
@@ -166,7 +169,10 @@ class Ghosts(Driver[Ghost]):
             case Report.ORPHAN:
                 self.apply(ghost, life.on_orphan)
             case Report.CHILD if ghost.adopted and 0 < number <= MAX_PID and result in STATUSES:
-                self.apply(ghost, life.on_child, number, result)
+                # A ghost could name any process.
+                is_child = is_final(result) and parent_of(number) == ghost.pid
+                usage = read_total(number) if is_child else ()
+                self.apply(ghost, life.on_child, number, result, usage)
             case Report.REAPED:
                 self.apply(ghost, life.on_child_reaped, number)
             case Report.ALONE:
@@ -285,6 +291,8 @@ class Ghosts(Driver[Ghost]):
             if request.others or ghost.users.others:
                 with contextlib.suppress(ProcessLookupError):
                     uid = read_caller(ghost.pid).uids[1]
+            if ghost.body_node == call.node:
+                raise_total(ghost.pid, request.usage)
             self.apply(ghost, life.on_body_change, call.node, request, uid)
             await self.follow_change(ghost)
 

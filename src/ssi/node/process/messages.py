@@ -12,6 +12,7 @@ from typing import Annotated
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Errno, Natural, Record, Word
 from ssi.node.base.caller import Caller, Pid, PidOrZero, Uid
+from ssi.node.base.usage import Usage
 from ssi.node.cluster.ics.ics import Request
 from ssi.node.process.descriptors import MAX_FD, Descriptor
 from ssi.node.process.orders import CONTINUED, Got, Order
@@ -116,6 +117,7 @@ class BodyChanged(Request[None], kind="ghost-state"):
     status: Status
     others: bool
     """Other processes still use the descriptors of the ended body."""
+    usage: Usage = ()
 
 
 class UsersEnded(Request[None], kind="ghost-end"):
@@ -164,6 +166,7 @@ class ChildChanged(Request[None], kind="child-state"):
     parent: Pid
     pid: Pid
     status: Status
+    usage: Usage = ()
 
 
 class ChildLeft(Request[None], kind="child-left"):

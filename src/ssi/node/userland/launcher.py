@@ -26,6 +26,7 @@ from ssi.common.wire import Value
 from ssi.node.base.peer import read_peer
 from ssi.node.base.processes import is_ending, reap, start_process
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.usage import RUSAGE, Usage, parse_usage
 from ssi.node.base.waiting import wait_until
 from ssi.node.userland.root import SYSROOT, USERLAND
 
@@ -123,6 +124,7 @@ class _Job:
     """The status from waitpid; None while the job runs."""
     change: int | None = None
     """The status of the job's last stop or continuation."""
+    usage: Usage = ()
 
 
 def _pack_start(
@@ -264,6 +266,11 @@ class Launcher:
         job = self._jobs.get(key)
         return job.change if job else None
 
+    def usage_of(self, key: str) -> Usage:
+        """Return the resources that the ended job under `key` has used."""
+        job = self._jobs.get(key)
+        return job.usage if job else ()
+
     async def start(
         self, key: str, program: Program, fds: Sequence[int], numbers: Sequence[int] | None = None
     ) -> int:
@@ -367,7 +374,7 @@ class Launcher:
     def _read(self) -> None:
         assert self._socket
         try:
-            data, fds, _, _ = socket.recv_fds(self._socket, _REPLY.size, 1)
+            data, fds, _, _ = socket.recv_fds(self._socket, MAX_PACKET, 1)
         except BlockingIOError:
             return
         except ConnectionError:
@@ -376,11 +383,16 @@ class Launcher:
             # The launcher was killed; its jobs continue, and their exit statuses are lost.
             self.close()
             return
-        kind, name, pid, status = _REPLY.unpack(data)
-        self._on_reply(_Reply(kind), name.rstrip(b"\0").decode(), pid, status, fds)
+        kind, name, pid, status = _REPLY.unpack_from(data)
+        key = name.rstrip(b"\0").decode()
+        # The launcher of an older root reports no usage.
+        usage = data[_REPLY.size :].ljust(RUSAGE.size, b"\0")
+        self._on_reply(_Reply(kind), key, pid, status, fds, usage)
         self._changes.notify()
 
-    def _on_reply(self, kind: _Reply, key: str, pid: int, status: int, fds: Sequence[int]) -> None:
+    def _on_reply(
+        self, kind: _Reply, key: str, pid: int, status: int, fds: Sequence[int], usage: bytes
+    ) -> None:
         match kind:
             case _Reply.STARTED if pid < 0:
                 self._failed[key] = -pid, bool(status)
@@ -390,7 +402,7 @@ class Launcher:
                 self._jobs[key] = _Job(pid, change=status)
                 self.on_change(key, status)
             case _Reply.ENDED:
-                self._jobs[key] = _Job(pid, status)
+                self._jobs[key] = _Job(pid, status, usage=parse_usage(usage))
                 self.on_change(key, status)
             case _Reply.KEPT:
                 (self.kept[key],) = fds

@@ -19,6 +19,7 @@ from ssi.node.base.pids import any_pid
 from ssi.node.base.processes import kill
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.tasks import Tasks
+from ssi.node.base.usage import raise_usage
 from ssi.node.base.waiting import close_by_thread
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics
@@ -308,6 +309,8 @@ class Arrivals:
         if arrival.stage < Stage.CONTINUES:
             if question == Question.CRIU and not arrival.restorer:
                 self._watch_restorer(arrival, asker)
+                # Before CRIU sets limits and timers of CPU time, which count from the usage.
+                raise_usage(arrival.pid, *arrival.spec.usage)
                 faults.hit("arrival-restoring", asker)
                 return Answer(Verdict.CONTINUE)
             if question == Question.FILE:

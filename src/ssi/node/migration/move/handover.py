@@ -15,6 +15,7 @@ from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base import faults
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import kill, read_stat
+from ssi.node.base.usage import read_usage
 from ssi.node.cluster.ics.ics import Stream
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import Answer, Verdict, make_ghost
@@ -114,7 +115,7 @@ class Handover:
             list_ancestors(parent, session), group, session, body.tty if body else tty,
             self._locator.stand_ins.devices_of(pid), bool(body and body.pinned), found.files,
             departure.children, list_locks(pid), left, clocks,
-            self._connections.list_of(departure.move),
+            self._connections.list_of(departure.move), read_usage(pid),
         )  # fmt: skip
 
     def _plan(self, departure: Departure, found: Sorted) -> Plan:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
+from ssi.node.base.usage import Usage
 from ssi.node.migration.criu.clocks import Clocks
 from ssi.node.migration.files.locks import Lock
 from ssi.node.objects.connections.moving import NONE, Moving
@@ -66,3 +67,5 @@ class Spec(Record):
     clocks: Clocks
     sockets: Moving = NONE
     """The TCP and UDP sockets."""
+    usage: tuple[Usage, Usage] = ((), ())
+    """The process's own, and that of its reaped children."""

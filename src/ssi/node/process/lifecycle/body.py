@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from signal import SIGKILL
 from typing import Self
 
+from ssi.node.base.usage import Usage
 from ssi.node.process import messages
 from ssi.node.process.lifecycle.effects import Do, Send
 from ssi.node.process.lifecycle.table import Boots, Entry
@@ -280,11 +281,11 @@ def on_waited(body: Body) -> Body:
     return replace(body, wait=Wait.OVER)
 
 
-def on_groups_reported(body: Body) -> Body:
+def on_groups_reported(body: Body, usage: Usage = ()) -> Body:
     """The homes know the groups that the ended body leaves behind, so the parent may hear now."""
     if body.phase is not Phase.HERE or body.status is None:
         return body
-    send = Send(body.home, messages.BodyChanged(body.id, body.status, body.is_used))
+    send = Send(body.home, messages.BodyChanged(body.id, body.status, body.is_used, usage))
     return replace(body, reported=send).do(send)
 
 

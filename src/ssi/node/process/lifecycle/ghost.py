@@ -15,6 +15,7 @@ from signal import SIGKILL
 from typing import Any, Self
 
 from ssi.node.base.pids import origin_of
+from ssi.node.base.usage import Usage
 from ssi.node.cluster.ics.request import Request
 from ssi.node.process import messages
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
@@ -114,8 +115,8 @@ class Ghost(Entry):
     """The ghost has an order that leaves nothing, or is dead."""
     orders: tuple[Effect, ...] = ()
     """The effects that wait for the ghost's connection."""
-    children: dict[int, int] = field(default_factory=dict)
-    """The wait statuses of children here of which the body is to hear."""
+    children: dict[int, messages.ChildChanged] = field(default_factory=dict)
+    """The last changes of children here, of which the body is to hear."""
     outbox: tuple[Request[Any], ...] = ()
     """The requests for the body's node, in order."""
     sent: Send | None = None
@@ -455,14 +456,14 @@ def make_again(ghost: Ghost) -> Ghost:
 # -- the children below a ghost or remnant -------------------------------------------------------
 
 
-def on_child(ghost: Ghost, child: int, status: int) -> Ghost:
+def on_child(ghost: Ghost, child: int, status: int, usage: Usage = ()) -> Ghost:
     """A child has ended, stopped or continued."""
     if child in ghost.dropped:
         return on_reap(ghost, child) if is_final(status) else ghost
-    if ghost.children.get(child) == status:
+    if child in ghost.children and ghost.children[child].status == status:
         return ghost
-    ghost = replace(ghost, children={**ghost.children, child: status})
-    return _post(ghost, messages.ChildChanged(ghost.pid, child, status))
+    change = messages.ChildChanged(ghost.pid, child, status, usage)
+    return _post(replace(ghost, children={**ghost.children, child: change}), change)
 
 
 def on_reap(ghost: Ghost, child: int) -> Ghost:
@@ -477,7 +478,7 @@ def on_child_reaped(ghost: Ghost, child: int) -> Ghost:
 
 def on_drop(ghost: Ghost, child: int) -> Ghost:
     """The process below the ghost is no longer the body's child."""
-    children = {pid: status for pid, status in ghost.children.items() if pid != child}
+    children = {pid: change for pid, change in ghost.children.items() if pid != child}
     return replace(ghost, children=children, dropped=ghost.dropped | {child})
 
 
@@ -493,8 +494,7 @@ def on_body_end(ghost: Ghost) -> Ghost:
 
 def on_parent_move(ghost: Ghost, node: int) -> Ghost:
     """The body is on `node` from now on, and has new placeholders there."""
-    reports = (messages.ChildChanged(ghost.pid, *child) for child in ghost.children.items())
-    return ghost if ghost.over else _post(replace(ghost, node=node), *reports)
+    return ghost if ghost.over else _post(replace(ghost, node=node), *ghost.children.values())
 
 
 # -- placeholders --------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ import time
 from collections.abc import Collection
 
 from ssi.node.base.pids import RANGE
-from ssi.node.base.processes import HZ, PAGES, STATE, count_ran_s, list_pids, state_of
+from ssi.node.base.processes import HZ, PAGES, STATE, THREADS, count_ran_s, list_pids, state_of
 from ssi.node.base.smallfiles import read_text
 from ssi.node.services.leveller.choice import YOUNG_S, Job, Load
 
@@ -50,6 +50,8 @@ class Process:
         want = 1.0 if fields[STATE] == "R" else 0.0
         if self.seen_s:
             want = max(want, (ran_s - self.ran_s) / max(now_s - self.seen_s, 1 / HZ))
+            # An arriving process gets the time that it has used on other nodes at once.
+            want = min(want, int(fields[THREADS]))
             want = KEPT * self.wanted + NEW * want
         else:
             self.first_s = now_s

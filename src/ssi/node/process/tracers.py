@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A tracer that attaches to a ghost or stand-in fails, and its user learns where the process is."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+
+from ssi.common.errors import SsiError
+from ssi.node.base.caller import read_caller
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.tasks import Tasks
+from ssi.node.base.waiting import close_by_thread, wait_at_most
+from ssi.node.process.device import get_descriptor
+from ssi.node.process.foreign import Foreign
+from ssi.node.process.listener import CONTINUE, HeldCall, Verdict
+from ssi.node.process.location import Locator
+from ssi.node.userland.command import start_in_userland
+from ssi.node.userland.launcher import Launcher, Program
+
+PTRACE = 101  # x86-64
+STDERR = 2
+SAYS_S = 2.0
+
+
+class Tracers:
+    """Judges the attaches that the filter holds."""
+
+    def __init__(self, foreign: Foreign, locator: Locator, launcher: Launcher) -> None:
+        self._foreign = foreign
+        self._locator = locator
+        self._launcher = launcher
+        self._tasks = Tasks()
+        foreign.judges[PTRACE] = self._judge
+
+    async def _judge(self, call: HeldCall) -> Verdict:
+        pid = call.int_at(1)
+        if not self._locator.only_holds_pid(pid):
+            return CONTINUE
+        node = await self._foreign.find(pid)
+        if node is None:
+            return Verdict(error=errno.ESRCH)
+        text = f"process {pid} runs on node{node}: put `onnode {node}` before this command"
+        await wait_at_most(SAYS_S, asyncio.shield(self._tasks.spawn(self._say(call, text))))
+        return Verdict(error=errno.EREMOTE)
+
+    async def _say(self, call: HeldCall, text: str) -> None:
+        """Have a process of the caller's user write to its standard error, which may block."""
+        with contextlib.suppress(OSError, SsiError):
+            caller = read_caller(call.thread)
+            program = Program(["/bin/echo", text], {}, uid=caller.uids[0], gid=caller.gids[0])
+            with closing_fd(os.pidfd_open(caller.pid)) as process:
+                fd = get_descriptor(process, STDERR)
+            try:
+                child = await start_in_userland(self._launcher, program)([fd, fd])
+            finally:
+                await close_by_thread(fd)
+            await child.wait()
