@@ -154,10 +154,15 @@ def test_both_ends_move(trio: Cluster, where: str) -> None:
 @pytest.mark.slow
 def test_localhost_outlives_daemons_but_not_the_servers_node(trio: Cluster) -> None:
     where = "tcp 127.0.0.1 7104"
-    with running(trio, 3, f"serve {where}"), running(trio, 2, f"keep {where}") as (client, _):
-        for node in 2, 3:
-            kill_daemon(trio, node)
-        assert ask(trio, 2, where).startswith("node3")
+    # A command of `ssi exec` ends with its node's ssid.
+    detached = 'setsid -f python3 -c "$@" </dev/null >/dev/null 2>&1'
+    trio.run(3, "sh", "-c", detached, "sh", PROGRAM, "serve", *where.split())
+    wait_until(lambda: ask(trio, 2, where) != REFUSED, "the server listens")
+    for node in 2, 3:
+        kill_daemon(trio, node)
+    trio.restore(1, 2, 3)
+    with running(trio, 2, f"keep {where}") as (client, _):
+        assert hear(client, prompt=True).startswith("node3")
         trio.crash(3)
         wait_until(lambda: ":7104" not in trio.run(2, "ss", "-tn", "state", "established"), "reset")
         assert hear(client, prompt=True) == "ConnectionAbortedError"
