@@ -547,26 +547,26 @@ static void adopt(const struct launcher_adopt *child)
 	jobs = job;
 }
 
-/* Takes over the request's descriptor. */
+/* Closes the descriptor that has the request's key, and takes over the request's own, if any. */
 static void keep(struct request *request)
 {
 	const char *key = request->packet.head.key;
-	struct kept *one = kept;
+	struct kept **place = &kept, *one;
 
-	if (request->count != 1)
-		return;
-	while (one && strcmp(one->key, key))
-		one = one->next;
+	while (*place && strcmp((*place)->key, key))
+		place = &(*place)->next;
+	one = *place;
 	if (one) {
+		*place = one->next;
 		close(one->fd);
-	} else {
-		one = calloc(1, sizeof(*one));
-		if (!one)
-			return;
-		memcpy(one->key, key, sizeof(one->key));
-		one->next = kept;
-		kept = one;
+		free(one);
 	}
+	one = request->count == 1 ? calloc(1, sizeof(*one)) : NULL;
+	if (!one)
+		return;
+	memcpy(one->key, key, sizeof(one->key));
+	one->next = kept;
+	kept = one;
 	one->fd = request->fds[0];
 	request->count = 0;
 }
@@ -776,7 +776,6 @@ static int begin_there(int userland)
 
 int main(int argc, char **argv)
 {
-	static struct kept own = { .key = "listener" };
 	uint32_t range;
 	int space;
 
@@ -802,9 +801,12 @@ int main(int argc, char **argv)
 	close(space);
 	if (settle())
 		return fail("signals");
-	own.fd = filter_install((uint32_t)strtoul(argv[1], NULL, 10) << PID_BITS, range);
-	if (own.fd < 0)
+	kept = calloc(1, sizeof(*kept));
+	if (!kept)
+		return fail("memory");
+	strcpy(kept->key, "listener");
+	kept->fd = filter_install((uint32_t)strtoul(argv[1], NULL, 10) << PID_BITS, range);
+	if (kept->fd < 0)
 		return fail("the filter");
-	kept = &own;
 	serve_forever();
 }

@@ -14,7 +14,7 @@ enum { LAUNCHER_KEY = 64, LAUNCHER_MAX_PACKET = 4096 };
 enum launcher_request {
 	LAUNCHER_START = 1,	/* with the descriptors of the new process */
 	LAUNCHER_FORGET = 2,
-	LAUNCHER_KEEP = 3,	/* with a descriptor: hand it to each daemon to come, under this key */
+	LAUNCHER_KEEP = 3,	/* with a descriptor: hand it to each daemon to come, under this key; without: close it */
 	LAUNCHER_END = 4,	/* a stand-in ends */
 	LAUNCHER_ADOPT = 5,	/* a reinstated stand-in has this child; PID 0 ends the list */
 };

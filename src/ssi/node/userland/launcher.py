@@ -338,6 +338,11 @@ class Launcher:
         """Make the launcher hand `fd` to each later ssid; this ssid keeps `fd` too."""
         self._send(_HEAD.pack(_Request.KEEP, key.encode()), [fd])
 
+    def drop(self, key: str) -> None:
+        """Make the launcher close the descriptor that it keeps under `key`, if any."""
+        with contextlib.suppress(SsiError):
+            self._send(_HEAD.pack(_Request.KEEP, key.encode()))
+
     def adopt(self, children: Mapping[str, int]) -> None:
         """Notify a process that has become a stand-in again of all its children, by their keys."""
         for key, pid in children.items():
