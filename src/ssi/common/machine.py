@@ -46,12 +46,26 @@ class Charter:
         return f"{self.address_of(node)}/{self.network.partition('/')[2]}"
 
 
+class Stack(Value):
+    """The bond and the VLAN that an interface consists of; a plain card has neither."""
+
+    members: tuple[str, ...] = ()
+    """The permanent addresses of the bond's cards."""
+    options: tuple[str, ...] = ()
+    """The bond's settings, as words for `ip link add`."""
+    vlan: Natural = 0
+
+
+PLAIN = Stack()
+
+
 class Outside(Value):
     """The interface of the users' side. Without an address, the machine asks by DHCP."""
 
     mac: str
     address: str = ""
     gateway: str = ""
+    stack: Stack = PLAIN
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -78,6 +92,7 @@ class Machine:
     half: str = ""
     initiator: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
     """The files with this machine's iSCSI name and login."""
+    stack: Stack = PLAIN
 
 
 def derive_key(secret: bytes, purpose: str) -> str:

@@ -55,7 +55,7 @@ class Installer:
             raise SsiError("this machine runs as a node already")
         self._options = options
         self._report = report
-        self._mac = system.read_mac(options.interconnect)
+        self._mac, self._stack = system.read_interconnect(options.interconnect)
         self._device = grub.find_device()
         self._kernel = system.choose_kernel(options.kernel)
         if options.mirror:
@@ -69,7 +69,8 @@ class Installer:
     def _describe(self, charter: Charter, node: int) -> Machine:
         half = disks.make_half(self._options.mirror) if self._options.mirror else ""
         outside, bmc = system.find_outside(), self._options.bmc
-        return Machine(charter, node, self._mac, outside, bmc, half, san.read_initiator())
+        initiator = san.read_initiator()
+        return Machine(charter, node, self._mac, outside, bmc, half, initiator, self._stack)
 
     def _add_entry(self, machine: Machine) -> None:
         self._report.step(f"add the boot entry for Linux {self._kernel}")

@@ -9,7 +9,6 @@ from pathlib import Path
 
 from ssi.common.machine import Charter, Machine
 from ssi.host.build.plan import staged
-from ssi.node.warden.network import find_interface
 from ssi.provision import table
 from ssi.provision.ramdisk import render_cmdline, write_boot_files
 
@@ -42,7 +41,7 @@ def server_argv(charter: Charter, own: int) -> list[str]:
     rows, network = table.read_rows(), ipaddress.IPv4Network(charter.network)
     argv = [
         "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--port=0",
-        "--user=root", "--leasefile-ro", f"--interface={find_interface(rows[own].mac)}",
+        "--user=root", "--leasefile-ro", f"--listen-address={rows[own].address}",
         "--bind-interfaces", f"--dhcp-range={network.network_address},static,{network.netmask}",
         "--dhcp-ignore=tag:!known", "--enable-tftp", f"--tftp-root={DIRECTORY}",
         "--dhcp-userclass=set:ipxe,iPXE", "--dhcp-match=set:bios,option:client-arch,0",

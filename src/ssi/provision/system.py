@@ -3,25 +3,36 @@
 
 from __future__ import annotations
 
+import dataclasses
 import ipaddress
 import json
 import platform
 import re
 import urllib.parse
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from ssi.common.calling import call
 from ssi.common.errors import SsiError, UsageError
-from ssi.common.machine import Bmc, Outside
+from ssi.common.machine import PLAIN, Bmc, Outside, Stack
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.paths import SHIPPED
-from ssi.node.warden.network import INTERFACES
 
 PACKAGES = (
     "busybox", "criu", "curl", "dnsmasq-base", "fdisk", "gfs2-utils", "initramfs-tools", "ipmitool",
     "iproute2", "ipxe", "mdadm", "nftables", "procps", "python3-urwid", "sbd", "wireguard-tools",
 )  # fmt: skip
 BMC_PORTS = {"ipmi": 623, "redfish": 443}
+BOND_OPTIONS = {
+    "ad_lacp_rate": "lacp_rate",
+    **{key: key for key in ("miimon", "updelay", "downdelay", "xmit_hash_policy", "arp_interval",
+                            "arp_ip_target")},
+}  # fmt: skip
+"""The settings of a bond that a node keeps: as `ip` prints them, and as it takes them."""
+
+Links = Mapping[str, Any]
+"""The output of `ip -json -details link`, by names."""
 
 
 def prepare(report: Report) -> None:
@@ -55,25 +66,63 @@ def choose_kernel(wanted: str | None) -> str:
     return version
 
 
-def read_mac(interface: str) -> str:
-    """Return an interface's Ethernet address."""
-    names = sorted(path.parent.name for path in INTERFACES.glob("*/device"))
-    if interface not in names:
-        raise UsageError(
-            "--interconnect must name a network card", hint=f"there are {', '.join(names)}"
-        )
-    return (INTERFACES / interface / "address").read_text().strip()
+def _describe_bond(name: str, links: Links) -> Stack:
+    settings = links[name]["linkinfo"]["info_data"]
+    options = ["mode", settings["mode"]]
+    for key, option in BOND_OPTIONS.items():
+        # The kernel refuses a setting that the mode does not use.
+        if (value := settings.get(key)) and value not in ("slow", "layer2"):
+            options += [option, ",".join(value) if isinstance(value, list) else str(value)]
+    cards = (link for link in links.values() if link.get("master") == name)
+    members = (card["linkinfo"]["info_slave_data"]["perm_hwaddr"] for card in cards)
+    return Stack(tuple(sorted(members)), tuple(options))
+
+
+def describe_interface(name: str, links: Links) -> tuple[str, Stack] | None:
+    """Return the address and the parts of a card, a bond, or a VLAN on either; else None."""
+
+    def read_kind(name: str) -> str:
+        link = links.get(name, {})
+        is_ethernet = link.get("link_type") == "ether"
+        return str(link.get("linkinfo", {}).get("info_kind", "card")) if is_ethernet else ""
+
+    vlan = 0
+    if read_kind(name) == "vlan":
+        vlan, name = links[name]["linkinfo"]["info_data"]["id"], links[name].get("link", "")
+    if read_kind(name) not in {"card", "bond"} or "master" in links[name]:
+        return None
+    stack = _describe_bond(name, links) if read_kind(name) == "bond" else PLAIN
+    return links[name]["address"], dataclasses.replace(stack, vlan=vlan)
+
+
+def _read_links() -> Links:
+    return {link["ifname"]: link for link in json.loads(call("ip", "-j", "-d", "link"))}
+
+
+def read_interconnect(name: str) -> tuple[str, Stack]:
+    """Return the Ethernet address and the parts of the interconnect's interface."""
+    links = _read_links()
+    if found := describe_interface(name, links):
+        return found
+    usable = ", ".join(other for other in links if describe_interface(other, links))
+    raise UsageError(
+        "--interconnect must name a card, a bond or a VLAN", hint=f"there are {usable}"
+    )
 
 
 def find_outside() -> Outside | None:
     """Return the users' side: the interface of the default route, with its present settings."""
+    links = _read_links()
     for route in json.loads(call("ip", "-j", "-4", "route", "show", "default")):
-        mac = (INTERFACES / route["dev"] / "address").read_text().strip()
-        for interface in json.loads(call("ip", "-j", "-4", "address", "show", route["dev"])):
+        name = route["dev"]
+        # A bridge has the address of its card, which the node uses alone.
+        mac, stack = describe_interface(name, links) or (links[name].get("address", ""), PLAIN)
+        for interface in json.loads(call("ip", "-j", "-4", "address", "show", name)):
             first = interface["addr_info"][0]
             if first.get("dynamic"):
-                return Outside(mac)
-            return Outside(mac, f"{first['local']}/{first['prefixlen']}", route.get("gateway", ""))
+                return Outside(mac, stack=stack)
+            address = f"{first['local']}/{first['prefixlen']}"
+            return Outside(mac, address, route.get("gateway", ""), stack)
     return None
 
 

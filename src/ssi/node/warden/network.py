@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 import logging
+import socket
 from pathlib import Path
 
 from ssi.common.addresses import MULTICAST, NETWORK, NETWORK6, node_mac
 from ssi.common.calling import call
 from ssi.common.errors import SsiError
-from ssi.common.machine import Machine, Outside, derive_key
+from ssi.common.machine import Machine, Outside, Stack, derive_key
 from ssi.node.base.processes import WARDEN_LOG, start_process
 
 logger = logging.getLogger(__name__)
@@ -59,12 +60,42 @@ def tunnel_address(node: int) -> str:
     return f"{TUNNEL_NETWORK}.{node}"
 
 
-def find_interface(mac: str) -> str:
-    """Return the name of the interface with this address, or raise SsiError."""
-    for path in INTERFACES.glob("*/address"):
-        if path.read_text().strip() == mac:
-            return path.parent.name
-    raise SsiError(f"no interface has the address {mac}")
+def _find_card(mac: str) -> str:
+    """Return the name of the card with this address, or "". A bond changes its cards' addresses."""
+    for card in (path.parent for path in INTERFACES.glob("*/device")):
+        permanent = card / "bonding_slave/perm_hwaddr"
+        if (permanent if permanent.exists() else card / "address").read_text().strip() == mac:
+            return card.name
+    return ""
+
+
+def _open_bond(mac: str, stack: Stack) -> str:
+    """A bond works as long as one of its cards does. Both sides may use one bond."""
+    name = "bond" + min(stack.members).replace(":", "")[2:]
+    cards = [*filter(None, map(_find_card, stack.members))]
+    if cards and not (INTERFACES / name).exists():
+        call("ip", "link", "add", name, "address", mac, "type", "bond", *stack.options)
+        for card in cards:
+            call("ip", "link", "set", card, "master", name)
+    return name if cards else ""
+
+
+def open_interface(mac: str, stack: Stack, mtu: int = 0) -> str:
+    """Make an interface with its bond and its VLAN, and set it up; raises SsiError."""
+    names = [_open_bond(mac, stack) if stack.members else _find_card(mac)]
+    if not names[0]:
+        raise SsiError(f"no interface has the address {' or '.join(stack.members or [mac])}")
+    if stack.vlan:
+        names.append(f"vlan{stack.vlan}-{socket.if_nametoindex(names[0])}")
+        if not (INTERFACES / names[1]).exists():
+            kind = ("type", "vlan", "id", str(stack.vlan))
+            call("ip", "link", "add", "link", names[0], "name", names[1], *kind)
+            # The users' side must not inherit the interconnect's large frames.
+            inherited = int((INTERFACES / names[1] / "mtu").read_text())
+            call("ip", "link", "set", names[1], "mtu", str(min(inherited, 1500)))
+    for name in names:
+        call("ip", "link", "set", name, "up", *(("mtu", str(mtu)) if mtu else ()))
+    return names[-1]
 
 
 def _render_tunnel(machine: Machine) -> str:
@@ -80,13 +111,13 @@ def _render_tunnel(machine: Machine) -> str:
 
 def open_interconnect(machine: Machine) -> None:
     """Make INTERFACE; raises SsiError."""
-    wire, own = find_interface(machine.mac), tunnel_address(machine.node)
     call("nft", "-f", "-", given=FIREWALL)
+    wire = open_interface(machine.mac, machine.stack, machine.charter.mtu)
+    own = tunnel_address(machine.node)
     # Users' packets to the tunnel are dropped, unless they come from VXLAN's low source port.
     # Without the rule, the mark of a moved connection would lead VXLAN back into itself.
     links = f"""
         address replace {machine.charter.interface_of(machine.node)} dev {wire}
-        link set {wire} up mtu {machine.charter.mtu}
         link add {TUNNEL} up mtu {machine.charter.mtu - TUNNEL_HEADERS} type wireguard
         address add {own}/24 dev {TUNNEL}
         rule add pref 100 iif lo to {TUNNEL_NETWORK}.0/24 lookup main
@@ -106,8 +137,7 @@ def add_peer(node: int) -> None:
 def open_outside(outside: Outside) -> None:
     """Configure the users' side; a node works without that side."""
     try:
-        name = find_interface(outside.mac)
-        call("ip", "link", "set", name, "up")
+        name = open_interface(outside.mac, outside.stack)
         if outside.address:
             call("ip", "address", "replace", outside.address, "dev", name)
         else:
