@@ -109,6 +109,13 @@ class Routes(Netlink):
             if index in indexes and length == 8 * len(packed):
                 yield socket.inet_ntop(family, packed)
 
+    def list_ipv4(self) -> Iterator[tuple[str, str]]:
+        """Yield each interface with each of its IPv4 addresses, as ``ADDRESS/LENGTH``."""
+        for payload in self.dump(_GET_ADDRESS, _ADDRESS.pack(socket.AF_INET, 0, 0, 0, 0)):
+            _, length, _, _, index = _ADDRESS.unpack_from(payload)
+            packed = read_attributes(payload[_ADDRESS.size :])[_OWN]
+            yield socket.if_indextoname(index), f"{socket.inet_ntoa(packed)}/{length}"
+
     def _describe(self, address: str, device: str) -> bytes:
         family, packed, length = _split(address)
         # Other nodes have the address too.

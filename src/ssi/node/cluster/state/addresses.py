@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 from ssi.common.addresses import is_cluster_address
@@ -24,7 +25,9 @@ class Listed(Record):
 
     def __post_init__(self) -> None:
         """Raise ProtocolError if a cluster cannot have the address."""
-        if not is_cluster_address(self.address):
+        if not (
+            is_cluster_address(self.address) or re.fullmatch(r"(\d{1,3}\.){3}\d{1,3}", self.address)
+        ):
             raise ProtocolError(f"{self.address!r:.40} is no address of a cluster")
 
 
@@ -34,6 +37,10 @@ class Addresses(Record):
     listed: tuple[Listed, ...] = ()
     faults: tuple[str, ...] = ()
     """The errors in the file, in words for users."""
+
+    def has(self, address: str) -> bool:
+        """Return whether `address` can be a cluster address, or is one on the users' network."""
+        return is_cluster_address(address) or any(one.address == address for one in self.listed)
 
     def find_all(self, initial: Iterable[str]) -> dict[str, tuple[int, ...]]:
         """Return the cluster addresses, and the nodes that serve each; empty for all nodes.

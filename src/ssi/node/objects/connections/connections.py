@@ -28,7 +28,7 @@ from collections.abc import (
     Sequence,
 )
 
-from ssi.common.addresses import LOOPBACKS, is_cluster_address, is_ipv6, pack
+from ssi.common.addresses import LOOPBACKS, is_ipv6, pack
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import NodeNumber
 from ssi.node.base import features
@@ -142,11 +142,14 @@ class Connections:
         """Return whether a process has a connected or listening TCP or UDP socket."""
         return bool(sockets.list_of(pid))
 
+    def _is_shared(self, address: str) -> bool:
+        return self._cluster.state.addresses.has(address)
+
     def _describe_obstacle(self, one: sockets.Socket) -> str:
         name = one.protocol.upper()
         if one.listens:
             everywhere = {"0.0.0.0", "::", *(LOOPBACKS if features.LOCALHOST else ())}
-            if one.own in everywhere or is_cluster_address(one.own):
+            if one.own in everywhere or self._is_shared(one.own):
                 return ""
             verb = "that listens on" if one.protocol is Protocol.TCP else "on"
             return f"a {name} socket {verb} port {one.own_port} of {one.own}"
@@ -160,7 +163,7 @@ class Connections:
 
     def _find_home(self, address: str) -> int | None:
         """Return the node by which packets come to an address, 0 for any, None if none is known."""
-        if is_cluster_address(address):
+        if self._is_shared(address):
             return 0
         is_own = ipaddress.ip_address(address).is_loopback
         return find_node(address) or (self._node if is_own else None)
@@ -384,7 +387,7 @@ class Connections:
             Map.COMING: {one.coming: HELD for one in connections},
             # On the director IPVS would pass a held packet on, and take note of a FIN or a reset.
             Map.GOING: {
-                one.going: LOST if is_cluster_address(one.other) else HELD for one in connections
+                one.going: LOST if self._is_shared(one.other) else HELD for one in connections
             },
             # The process may have left this node a moment ago.
             Map.AGAIN: {one.going: None for one in connections},

@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from ssi.common.addresses import parse_cluster_address
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import decode_text
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.addresses import MAX_LISTED, Addresses, Listed, SetAddresses
 from ssi.node.services.address.elements import CHILDREN, TEXT, Element, parse_elements
+from ssi.node.services.address.outside import Networks, list_networks, parse_address
 from ssi.node.userland.root import SYSROOT
 
 logger = logging.getLogger(__name__)
@@ -70,12 +70,12 @@ def _parse(element: Element, parse: Callable[[str], T]) -> T:
         raise _WrongEntry(element.line, f"{error}{hint}") from error
 
 
-def _read_cvip(cvip: Element) -> tuple[Listed, list[Fault]]:
+def _read_cvip(cvip: Element, networks: Networks) -> tuple[Listed, list[Fault]]:
     """Return a <cvip>'s address and its lesser faults, or raise _WrongEntry."""
     addresses = [element for element in cvip.find("ip_addr") if element.ended]
     if not addresses:
         raise _WrongEntry(cvip.line, "a <cvip> without an <ip_addr>…</ip_addr>")
-    address = _parse(addresses[0], parse_cluster_address)
+    address = _parse(addresses[0], lambda text: parse_address(text, networks))
     faults = [(one.line, "a second <ip_addr> needs a <cvip> of its own") for one in addresses[1:]]
     if not cvip.ended:
         faults.append((cvip.line, "<cvip> has no end tag"))
@@ -93,14 +93,14 @@ def _read_cvip(cvip: Element) -> tuple[Listed, list[Fault]]:
     return Listed(address, tuple(sorted(nodes))), faults
 
 
-def parse_conf(text: str) -> Addresses:
+def parse_conf(text: str, networks: Networks = ()) -> Addresses:
     """Return the addresses that `text` lists; a wrong entry does no harm to the other entries."""
     top = parse_elements(text)
     listed: dict[str, Listed] = {}
     faults = [(element.line, fault) for element, fault in _find_faults(top)]
     for cvip in (element for element in top.walk() if element.name == "cvip"):
         try:
-            one, lesser = _read_cvip(cvip)
+            one, lesser = _read_cvip(cvip, networks)
         except _WrongEntry as error:
             faults.append((error.line, str(error)))
             continue
@@ -140,7 +140,9 @@ async def follow_conf(cluster: Cluster) -> None:
         else:
             # An editor may have written half of the file.
             is_whole, before = data == before, data
-            parsed = parse_conf(decode_text(data)) if is_whole else cluster.state.addresses
+            parsed = cluster.state.addresses
+            if is_whole:
+                parsed = parse_conf(decode_text(data), list_networks() if data else ())
         if cluster.known and parsed != cluster.state.addresses:
             for fault in parsed.faults:
                 logger.warning("/%s: %s", FILE, fault)

@@ -16,6 +16,7 @@ from pathlib import Path
 from ssi.common import addresses
 from ssi.common.addresses import is_cluster_address, is_ipv6, node_address, pack
 from ssi.node.base.routes import Routes, Rule
+from ssi.node.services.address.outside import find_card, list_networks
 
 SYSCTL = Path("/proc/sys/net/ipv4")
 LOOPBACK = "lo"
@@ -79,7 +80,16 @@ def add_routes(interface: str, *, ipv6: bool) -> None:
 def find_places(interface: str) -> set[str]:
     """Return the cluster's addresses that this node has now; raises OSError."""
     with Routes() as line:
-        return {*filter(is_cluster_address, line.list_single(interface, LOOPBACK))}
+        # A user may have given the loopback an address, too.
+        shared = filter(is_cluster_address, line.list_single(LOOPBACK))
+        return {
+            *shared,
+            *(
+                one
+                for one in line.list_single(interface)
+                if is_cluster_address(one) or not is_ipv6(one)
+            ),
+        }
 
 
 class Place:
@@ -89,12 +99,17 @@ class Place:
         self._address = address
         self._node = node
         self._interface = interface
-        self._rules = (
-            Rule(TO_ADDRESS, TO_ADDRESS, is_ipv6(address), target=address),
-            Rule(FROM_ADDRESS, FROM_ADDRESS, is_ipv6(address), source=address),
-        )
+        self._rules = [Rule(TO_ADDRESS, TO_ADDRESS, is_ipv6(address), target=address)]
+        # An address of the users' network answers by the machine's own routes.
+        if is_cluster_address(address):
+            self._rules.append(Rule(FROM_ADDRESS, FROM_ADDRESS, is_ipv6(address), source=address))
         icmp = socket.IPPROTO_ICMPV6 if is_ipv6(address) else socket.IPPROTO_ICMP
         self._no_icmp = Rule(NO_ICMP, 0, is_ipv6(address), source=address, protocol=icmp)
+
+    def _list_cards(self) -> list[str]:
+        """Return the interface of the users' network, if the address belongs to that network."""
+        is_outside = not is_cluster_address(self._address)
+        return [*filter(None, [find_card(self._address, list_networks())])] if is_outside else []
 
     def receive(self) -> None:
         """Receive for the address from now on."""
@@ -114,13 +129,15 @@ class Place:
             for rule in (*self._rules, self._no_icmp):
                 line.delete_rule(rule)
             line.delete_route(self._address, TO_ADDRESS)
-            for device in LOOPBACK, self._interface:
+            for device in LOOPBACK, self._interface, *self._list_cards():
                 line.delete_address(self._address, device)
 
     def _have(self, device: str, other: str, *, here: bool) -> None:
         with Routes() as line:
             line.add_address(self._address, device)
             line.delete_address(self._address, other)
+            for card in self._list_cards():
+                (line.add_address if here else line.delete_address)(self._address, card)
             # Programs of this node connect to the address from the node's own address.
             own = node_address(self._node, ipv6=is_ipv6(self._address))
             line.set_route(self._address, self._interface, TO_ADDRESS, source=own, here=here)
@@ -139,7 +156,7 @@ class Place:
                 line.delete_rule(self._no_icmp)
 
     def announce(self) -> None:
-        """Announce to all nodes that the address is here.
+        """Announce to all nodes, and to the users' network, that the address is here.
 
         The announcement is a reply: a node ignores a request about an address of its own.
         """
@@ -151,6 +168,10 @@ class Place:
                 line.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, _HOPS)
                 line.sendto(packet, (_ALL_NODES, 0, 0, socket.if_nametoindex(self._interface)))
             return
-        with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as line:
-            line.bind((self._interface, _ARP))
-            line.send(_ANNOUNCE.pack(b"\xff" * 6, own, _ARP, _ANSWER, own, address, own, address))
+        for device in self._interface, *self._list_cards():
+            with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as line:
+                line.bind((device, _ARP))
+                own = line.getsockname()[-1]
+                line.send(
+                    _ANNOUNCE.pack(b"\xff" * 6, own, _ARP, _ANSWER, own, address, own, address)
+                )

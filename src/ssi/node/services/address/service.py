@@ -13,7 +13,7 @@ import itertools
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from ssi.common.addresses import LOOPBACKS, is_ipv6, pack, parse_cluster_address
+from ssi.common.addresses import LOOPBACKS, is_ipv6, pack
 from ssi.common.errors import SsiError, TimedOut
 from ssi.common.hostmessages import Director
 from ssi.common.nodes import NodeNumber
@@ -27,6 +27,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import Rpc
+from ssi.node.cluster.state.addresses import Listed
 from ssi.node.cluster.state.listeners import (
     PORTS_PER_PATH,
     Listen,
@@ -378,7 +379,7 @@ class ClusterAddress:
         return [one for some in await asyncio.gather(*map(ask, nodes)) for one in some]
 
     async def _answer_connections(self, request: ListConnections, _: Call) -> bytes:
-        address = parse_cluster_address(request.address)
+        address = Listed(request.address).address
         try:
             connections = list_connections(address)
         except OSError as error:

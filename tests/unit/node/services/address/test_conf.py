@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 
 import pytest
@@ -131,4 +132,13 @@ def test_the_file_adds_to_what_the_cluster_began_with() -> None:
     assert known == Addresses((Listed(FIRST, (2,)),), ("x",))
     assert known.find_all([SECOND, FIRST]) == {SECOND: (), FIRST: (2,)}
     with pytest.raises(ProtocolError):
-        transmit(operation, addresses={"listed": [{"address": "10.0.0.1"}]})
+        transmit(operation, addresses={"listed": [{"address": "fd00::1"}]})
+
+
+def test_a_machine_may_have_a_free_address_of_its_users_network() -> None:
+    networks = [("eth0", ipaddress.IPv4Interface("10.0.0.11/24"))]
+    assert parse_conf(cvip("10.0.0.50"), networks) == Addresses((Listed("10.0.0.50"),))
+    for taken in "10.0.0.11", "10.0.0.255", "10.0.1.50", "ten":
+        (fault,) = parse_conf(cvip(taken), networks).faults
+        assert "a free one of 10.0.0.0/24 can" in fault
+    assert not parse_conf(cvip("10.0.0.50")).listed
