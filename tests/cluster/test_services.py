@@ -20,7 +20,7 @@ JOB = "* * * * * root date >>/root/job\n"
 
 @pytest.fixture(scope="module")
 def trio(ssi: Ssi) -> Iterator[Cluster]:
-    """Three nodes with services from Debian, of which webhook's package has no script."""
+    """Three nodes with services from Debian."""
     with started(ssi, 3, "-m", "400") as cluster:
         cluster.run(1, "sh", "-c", "echo '[]' >/etc/webhook.conf")
         install_packages(cluster, "cron", "nginx", "webhook", "acl", "mosquitto", "redis-server")
@@ -88,7 +88,7 @@ def test_what_programs_log_is_found(trio: Cluster) -> None:
 def test_a_service_is_looked_after_from_any_node(trio: Cluster) -> None:
     here = init_node(trio)
     there = max({1, 2, 3} - {here})
-    assert "nginx is running" in trio.run(there, "service", "nginx", "status")
+    assert "active (running)" in trio.run(there, "service", "nginx", "status")
     trio.run(there, "service", "nginx", "stop")
     assert running(trio, "nginx") == {"nginx": []}
     assert trio.try_run(there, "service", "nginx", "status").status == 3
@@ -128,20 +128,43 @@ def test_a_services_process_is_not_moved(trio: Cluster) -> None:
     assert "is part of a service" in trio.try_run(other, "migrate", str(other), pid).err
 
 
-def test_the_processes_count_and_not_the_scripts_word(trio: Cluster) -> None:
+def test_a_packages_unit_wins_over_its_script(trio: Cluster) -> None:
     """The script of Debian 13's mosquitto looks for a PID file that the broker does not write."""
     wait_services(trio)
     (first,) = pids(trio, "mosquitto")
-    assert "is running" in trio.run(2, "service", "mosquitto", "status")
+    assert "active (running)" in trio.run(2, "service", "mosquitto", "status")
     trio.run(2, "service", "mosquitto", "start")
     assert pids(trio, "mosquitto") == [first]
     trio.run(2, "service", "mosquitto", "restart")
-    wait_until(lambda: set(pids(trio, "mosquitto")) - {first}, "another broker runs")
-    assert first not in pids(trio, "mosquitto")
+    assert len(set(pids(trio, "mosquitto")) - {first}) == len(pids(trio, "mosquitto")) == 1
     trio.run(2, "service", "mosquitto", "stop")
     assert running(trio, "mosquitto") == {"mosquitto": []}
     assert trio.try_run(2, "service", "mosquitto", "status").status == 3
     trio.run(2, "service", "mosquitto", "start")
+
+
+def test_a_daemon_replaces_its_main_process(trio: Cluster) -> None:
+    """`upgrade` is an action of nginx's script alone: a new master succeeds the old one."""
+
+    def find_main() -> str:
+        return trio.run(3, "systemctl", "show", "-P", "MainPID", "nginx").strip()
+
+    wait_services(trio)
+    first = find_main()
+    trio.run(3, "service", "nginx", "upgrade")
+    wait_until(lambda: find_main() != first, "the old master has ended")
+    assert find_main() == trio.run(init_node(trio), "cat", "/run/nginx.pid").strip()
+    trio.run(2, "systemctl", "reload", "nginx")
+
+
+def test_a_sandbox_of_a_package_holds(trio: Cluster) -> None:
+    wait_services(trio)
+    (pid,) = pids(trio, "redis-server")
+    here = init_node(trio)
+    status = trio.run(here, "cat", f"/proc/{pid}/status")
+    assert re.search(r"CapBnd:\s+0+\nCapAmb:\s+0+\nNoNewPrivs:\s+1", status)
+    assert "Read-only" in trio.try_run(here, "touch", f"/proc/{pid}/root/etc/x").err
+    assert trio.run(here, "redis-cli", "save") == "OK\n"
 
 
 LOGIN = """\
@@ -155,17 +178,6 @@ ssh -i /root/key -o StrictHostKeyChecking=no node2 'service ssh restart >/dev/nu
 def test_a_login_is_no_part_of_sshds_service(trio: Cluster) -> None:
     wait_services(trio, sshd=[1, 2, 3])
     assert trio.run(1, "sh", "-c", LOGIN).split() == ["3"]
-
-
-def test_cron_is_stopped_without_its_pid_file(trio: Cluster) -> None:
-    """The unit has KillMode=process. A second cron would lock a new PID file, and run."""
-    wait_services(trio)
-    trio.run(init_node(trio), "flock", "/run/rc.cron", "rm", "/run/crond.pid")
-    assert "is running" in trio.run(2, "service", "cron", "status")
-    first = set(pids(trio, "cron"))
-    trio.run(2, "service", "cron", "restart")
-    wait_until(lambda: not first & set(pids(trio, "cron")), "the first cron and its jobs end")
-    wait_services(trio)
 
 
 def test_the_next_node_takes_services_over(trio: Cluster) -> None:
@@ -192,8 +204,9 @@ def test_the_next_node_takes_services_over(trio: Cluster) -> None:
 
 SHOW = """\
 #!/bin/sh
-{ echo "args=$*"; echo "user=$(/bin/id -un)"; echo "umask=$(umask)"; /bin/env; } >"/tmp/$1.new"
-/bin/mv "/tmp/$1.new" "/tmp/$1.said"
+said=${STATE_DIRECTORY:-/tmp}/$1
+{ echo "args=$*"; echo "user=$(/bin/id -un)"; echo "umask=$(umask)"; /bin/env; } >"$said.new"
+/bin/mv "$said.new" "$said.said"
 exec /bin/sleep 1000002
 """
 
@@ -244,8 +257,8 @@ def shows(trio: Cluster) -> Cluster:
     return trio
 
 
-def read_shown(cluster: Cluster, name: str) -> dict[str, str]:
-    path = f"/tmp/{name}.said"
+def read_shown(cluster: Cluster, name: str, top: str = "/tmp") -> dict[str, str]:
+    path = f"{top}/{name}.said"
     wait_until(lambda: cluster.try_run(1, "test", "-e", path).status == 0, f"{name} runs")
     lines = cluster.run(1, "cat", path).split("\n")
     return {key: value for key, _, value in (line.partition("=") for line in lines)}
@@ -254,13 +267,13 @@ def read_shown(cluster: Cluster, name: str) -> dict[str, str]:
 def test_a_dynamic_user_is_not_root(shows: Cluster) -> None:
     add_unit(shows, "dyn", "DynamicUser=yes", "UMask=0077", "StateDirectory=dyn",
              "ConfigurationDirectory=dyn", "ExecStart=/srv/show dyn")  # fmt: skip
-    shown = read_shown(shows, "dyn")
+    shown = read_shown(shows, "dyn", "/var/lib/dyn")
     assert (shown["user"], shown["umask"]) == ("dyn", "0077")
     assert shown["STATE_DIRECTORY"] == "/var/lib/dyn"
     assert shows.run(1, "stat", "-c%U", "/var/lib/dyn", "/etc/dyn").split() == ["dyn", "root"]
 
 
-def test_a_units_variables_reach_only_its_commands(shows: Cluster) -> None:
+def test_a_script_that_an_earlier_version_made_still_works(shows: Cluster) -> None:
     write = "cat >/etc/init.d/old; chmod 755 /etc/init.d/old; service old start"
     shows.run(1, "sh", "-c", write, given=OLD_SCRIPT.encode())
     wanted = {
@@ -273,7 +286,7 @@ def test_a_units_variables_reach_only_its_commands(shows: Cluster) -> None:
     assert shows.run(1, "cat", "/tmp/old.before") == "80 80\n"
     assert shows.run(1, "stat", "-c%U", "/etc/old") == "root\n"
     shows.run(1, "test", "!", "-e", "/tmp/as-root")
-    assert shows.run(2, "service", "old", "status").endswith("old is running\n")
+    assert "active (running)" in shows.run(2, "service", "old", "status")
     shows.run(2, "service", "old", "stop")
     assert shows.try_run(2, "service", "old", "status").status == 3
 
@@ -307,10 +320,8 @@ def test_a_daemon_whose_sessions_outlive_it_runs_once(trio: Cluster) -> None:
     add_unit(trio, "host", "KillMode=process", "ExecStart=/srv/host")
     wait_until(lambda: find("1000004") and find("1000005"), "the daemon has a session")
     sessions, daemon = find("1000004"), find("1000005")
-    # The lock: init's start of the service has ended.
-    trio.run(init_node(trio), "flock", "/run/rc.host", "rm", "/run/rc.host.pid")
-    assert "is running" in trio.run(2, "service", "host", "status")
-    assert "already" in trio.run(2, "service", "host", "start")
+    trio.run(2, "service", "host", "start")
+    assert find("1000005") == daemon
     refused = trio.try_run(2, "migrate", "--check", *daemon)
     assert "is part of a service" in refused.out + refused.err
     trio.run(2, "service", "host", "stop")
@@ -344,7 +355,7 @@ def test_a_script_without_the_lsb_functions_runs_once(trio: Cluster) -> None:
     first, init = pids(trio, "plaind"), init_node(trio)
     other = max(set(trio.nodes()) - {init})
     trio.run(other, "service", "plain", "start")
-    assert "use `service plain start`" in trio.try_run(other, "invoke-rc.d", "plain", "start").err
+    trio.run(other, "invoke-rc.d", "plain", "start")
     assert pids(trio, "plaind") == first
     trio.run(other, "service", "plain", "stop")
     assert not pids(trio, "plaind")

@@ -19,14 +19,14 @@ apt-get -qq update && apt-get -qq --yes --no-install-recommends install "$@" >/v
 """
 
 
-def install_packages(cluster: Cluster, *names: str) -> None:
+def install_packages(cluster: Cluster, *names: str, node: int = 1, timeout_s: float = 600) -> None:
     """Install packages from where the root has its own.
 
     If the package source is unreachable, CI fails, and a person's test is skipped.
     """
     settings = "\n".join(read_acquire_options()) + "\n"
-    done = cluster.try_run(1, "bash", "-c", SCRIPT, "install", *names, given=settings.encode(),
-                           timeout_s=600)  # fmt: skip
+    done = cluster.try_run(node, "bash", "-c", SCRIPT, "install", *names, given=settings.encode(),
+                           timeout_s=timeout_s)  # fmt: skip
     if done.status == 0:
         return
     log = cluster.try_run(1, "tail", "-n5", "/var/tmp/apt.log")

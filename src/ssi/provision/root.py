@@ -23,6 +23,8 @@ PARTS = ("boot", "home", "opt", "srv", "usr", "usr/local", "var", "var/log")
 
 COMMANDS = ("halt", "poweroff", "reboot", "runlevel", "shutdown", "telinit")
 
+ADAPT = f"/{OURS}/adapt-root"
+
 OF_ONE_MACHINE = (
     "systemd-*", "networking", "NetworkManager", "ModemManager", "wpa_supplicant", "dhcpcd",
     "nftables", "grub-common", "e2scrub_reap", "console-setup*", "mdadm*", "corosync", "dlm", "sbd",
@@ -77,6 +79,7 @@ def _add_software(root: Path) -> None:
         "tar", "-xpf", str(SHIPPED / "software.tar"), "-C", str(root), "--exclude=./etc/hosts",
         "--exclude=./etc/resolv.conf",
     )  # fmt: skip
+    call("chroot", str(root), ADAPT)
     (root / "boot/grub/grub.cfg").unlink()  # or each new kernel would run update-grub
     hosts = root / "etc/hosts"
     hosts.write_text(render_hosts() + (hosts.read_text() if hosts.exists() else ""))
@@ -111,3 +114,4 @@ def renew_software() -> None:
     unpack = ("tar", "-xpf", str(SHIPPED / "software.tar"), "-C", "/")
     call(*unpack, "--wildcards", "./usr/*")
     call(*unpack, "--exclude=./usr", "--skip-old-files")
+    call(ADAPT)

@@ -10,41 +10,23 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
-import os
 import resource
 
 from ssi.common.wire import Value
-from ssi.node.base.smallfiles import read_bytes
 
 MAX_LINEAGE = (1 << 36) - 1
 
 # The bits of the limit, which counts microseconds: at least 73,000 years.
-_MARKED, _FLOATS, _SERVICE = 1 << 61, 1 << 60, 1 << 59
+_MARKED, _FLOATS, _SERVICE, _SESSIONS = 1 << 61, 1 << 60, 1 << 59, 1 << 51
 _NODE_AT, _NODE_MASK = 52, 0x7F
-_NAME_AT, _NAME_MASK = 36, 0xFFFF
-
-NO_MAIN = 1
-"""Stands for the main process in the mark of another process: PID 1 belongs to no service."""
-
-_NAME_BYTES = 15
-"""The length at which the kernel cuts a process's name."""
 
 KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
 A_SERVICE = "the process is part of a service (a line of /etc/inittab.ssi moves a service)"
 
 
-def _digest(data: bytes) -> int:
-    return int.from_bytes(hashlib.sha256(data).digest()[:8], "big")
-
-
 def number_lineage(*parts: object) -> int:
     """Return the number of the lineage that `parts` name; the number is the same on all nodes."""
-    return _digest(repr(parts).encode()) & MAX_LINEAGE
-
-
-def number_name(name: str) -> int:
-    """Return the number of a process's name; 0 for no name."""
-    return _digest(os.fsencode(name)[:_NAME_BYTES]) % _NAME_MASK + 1 if name else 0
+    return int.from_bytes(hashlib.sha256(repr(parts).encode()).digest()[:8], "big") & MAX_LINEAGE
 
 
 class Mark(Value):
@@ -56,16 +38,16 @@ class Mark(Value):
     floats: bool = False
     """Whether the lineage's processes may move."""
     service: bool = False
-    name: int = 0
-    """If not 0, only `main` and processes of this name count: the others are users' sessions."""
+    sessions: bool = False
+    """Whether only `main` counts: the other processes are users' sessions and jobs."""
     main: int = 0
-    """The PID of the daemon itself; 0 until the service's script has ended."""
+    """The PID of the daemon itself."""
 
     @property
     def limit(self) -> int:
         """The value of RLIMIT_RTTIME."""
         flags = _MARKED | _FLOATS * self.floats | _SERVICE * self.service
-        return flags | self.node << _NODE_AT | self.name << _NAME_AT | self.lineage
+        return flags | self.node << _NODE_AT | _SESSIONS * self.sessions | self.lineage
 
     @classmethod
     def from_limit(cls, limit: int) -> Mark | None:
@@ -74,7 +56,7 @@ class Mark(Value):
             return None
         return cls(
             limit & MAX_LINEAGE, limit >> _NODE_AT & _NODE_MASK, bool(limit & _FLOATS),
-            bool(limit & _SERVICE), limit >> _NAME_AT & _NAME_MASK,
+            bool(limit & _SERVICE), bool(limit & _SESSIONS),
         )  # fmt: skip
 
 
@@ -96,20 +78,13 @@ def read_inherited(pid: int) -> Mark | None:
     return mark and dataclasses.replace(mark, main=hard - soft)
 
 
-def has_name(pid: int, mark: Mark) -> bool:
-    """Return whether a local process has the name in `mark`; raises OSError."""
-    return number_name(os.fsdecode(read_bytes(f"/proc/{pid}/comm")).removesuffix("\n")) == mark.name
-
-
 def read_mark(pid: int) -> Mark | None:
     """Return the mark of a local process; None if the process is in no lineage, or has ended."""
     try:
         mark = read_inherited(pid)
-        if mark and mark.name and mark.main != pid and not has_name(pid, mark):
-            return None
     except OSError:
         return None
-    return mark
+    return None if mark and mark.sessions and mark.main != pid else mark
 
 
 def find_obstacle(pid: int) -> str:

@@ -88,7 +88,7 @@ async def run(  # noqa: PLR0915 - only wiring
             cluster, ics, launcher, space.locator, Control(space.departures, space.obstacles)
         )
         lineages = Lineages(cluster, space.rpc, space.locator, ics)
-        init = InitServices(cluster, launcher, settings.console, lineages)
+        init = InitServices(cluster, launcher, settings.console, lineages, ics)
         ics.serve(RunCommand.answered_by(partial(run_command, launcher)))
         leveller = Leveller(cluster, ics, space)
         address = ClusterAddress(

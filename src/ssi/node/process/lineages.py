@@ -12,11 +12,12 @@ import functools
 import logging
 import signal
 from collections.abc import Callable, Mapping, Sequence
+from signal import SIGTERM
 from typing import Annotated
 
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
-from ssi.node.base.marks import read_mark
+from ssi.node.base.marks import read_inherited, read_mark
 from ssi.node.base.processes import GROUP, SESSION, STATE, THREADS, kill, list_pids, read_stat
 from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.cluster.cluster import Cluster
@@ -43,8 +44,8 @@ class Choice(Record):
     """The processes that these nodes have started do not count."""
     leader: Natural = 0
     """This group and this session count too: `spawndaemon -R` marks only one process."""
-    only_main: bool = False
-    """Whether only a service's main processes count, and not their forks."""
+    sessions: bool = False
+    """Whether the processes count that a daemon has forked for its users."""
 
 
 class FindLineage(Request[Sequence[Pid]], kind="lineage-find"):
@@ -57,7 +58,7 @@ class SignalLineage(Request[Sequence[Pid]], kind="lineage-signal"):
     """Signal the chosen processes and their ghosts, and name them."""
 
     choice: Choice
-    number: Annotated[int, range(signal.SIGTERM + 1)]
+    number: Annotated[int, range(signal.NSIG)]
 
 
 def _is_led(pid: int, leader: int) -> bool:
@@ -75,11 +76,9 @@ def list_chosen(choice: Choice) -> list[int]:
     """Return the chosen processes of this node, including ghosts."""
     found = []
     for pid in list_pids():
-        mark = read_mark(pid)
-        if mark and choice.only_main and mark.main != pid:
-            continue
-        marked = mark and mark.lineage == choice.lineage and mark.node not in choice.spared
         with contextlib.suppress(OSError):
+            mark = read_inherited(pid) if choice.sessions else read_mark(pid)
+            marked = mark and mark.lineage == choice.lineage and mark.node not in choice.spared
             if (marked or (choice.leader and _is_led(pid, choice.leader))) and _lives(pid):
                 found.append(pid)
     return found
@@ -111,13 +110,19 @@ class Lineages:
                 return node
         return None
 
-    async def end(self, choices: Mapping[int, Choice], what: str, *, timeout_s: float) -> None:
+    async def signal(self, choice: Choice, number: int) -> None:
+        """Signal the chosen processes on all nodes."""
+        await self._ask(functools.partial(SignalLineage, number=number), self.everywhere(choice))
+
+    async def end(
+        self, choices: Mapping[int, Choice], what: str, *, timeout_s: float, number: int = SIGTERM
+    ) -> None:
         """End the processes that `choices` chooses on each node; return when they have ended.
 
-        The processes get SIGTERM, and SIGKILL after `timeout_s`. `what` names them in the log.
+        The processes get `number`, and SIGKILL after `timeout_s`. `what` names them in the log.
         """
         loop = asyncio.get_running_loop()
-        left = await self._ask(functools.partial(SignalLineage, number=signal.SIGTERM), choices)
+        left = await self._ask(functools.partial(SignalLineage, number=number), choices)
         if left:
             logger.info("%s: ending its processes, by node: %s", what, left)
         began = loop.time()
@@ -158,5 +163,6 @@ class Lineages:
         pids = found - (self._locator.hidden - self._locator.ghosts.pids)
         for pid in pids if request.number else ():
             kill(pid, request.number)
-            kill(pid, signal.SIGCONT)  # a stopped process could not react
+            if request.number != signal.SIGSTOP:
+                kill(pid, signal.SIGCONT)  # a stopped process could not react
         return sorted(pids)

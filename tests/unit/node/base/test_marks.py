@@ -21,7 +21,6 @@ from ssi.node.base.marks import (
     make_limits,
     mark_process,
     number_lineage,
-    number_name,
 )
 from ssi.node.process.lineages import Choice, list_chosen
 
@@ -32,7 +31,7 @@ LINEAGE = number_lineage("test", os.getpid())
 
 
 @given(st.builds(Mark, st.integers(0, MAX_LINEAGE), st.integers(1, MAX_NODE), st.booleans(),
-                 st.booleans(), st.text("abc-é", max_size=20).map(number_name)))  # fmt: skip
+                 st.booleans(), st.booleans()))  # fmt: skip
 def test_a_limit_holds_a_whole_mark(mark: Mark) -> None:
     assert Mark.from_limit(mark.limit) == mark
 
@@ -62,12 +61,11 @@ def test_what_may_move_is_found_and_not_pinned() -> None:
     assert list_chosen(Choice(LINEAGE)) == []
 
 
-def test_a_mark_with_a_name_leaves_out_other_programs() -> None:
-    for name, obstacle in ("cat", A_SERVICE), ("sshd", ""):
-        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-            assert process.stdin
-            assert process.stdout
-            os.write(process.stdin.fileno(), b"\n")
-            process.stdout.readline()  # the process has its name by now
-            mark_process(process.pid, Mark(LINEAGE, 1, service=True, name=number_name(name)))
-            assert find_obstacle(process.pid) == obstacle
+def test_a_daemons_sessions_do_not_count() -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        mark_process(process.pid, Mark(LINEAGE, 1, service=True, sessions=True, main=process.pid))
+        assert find_obstacle(process.pid) == A_SERVICE
+        mark_process(process.pid, Mark(LINEAGE, 1, service=True, sessions=True, main=1))
+        assert not find_obstacle(process.pid)
+        assert list_chosen(Choice(LINEAGE)) == []
+        assert list_chosen(Choice(LINEAGE, sessions=True)) == [process.pid]

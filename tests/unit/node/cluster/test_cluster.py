@@ -17,7 +17,6 @@ from ssi.node.cluster.state.replica import Snapshot
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Node, NodeState, View
 from ssi.node.porter.homes import Homes
-from ssi.node.services.init.rc import choose_own
 
 HOME = Home(1, "boot1")
 NONE = frozenset()
@@ -51,7 +50,3 @@ def test_requests_for_all_nodes_reach_the_others(asking):
 
 def test_an_object_keeps_its_home(asking):
     assert Homes(asking, Table.FIFO).find("7") == HOME
-
-
-def test_a_service_that_ends_here_spares_the_other_nodes(asking):
-    assert choose_own(asking, "cron").spared == (1, 2, 4)

@@ -156,7 +156,7 @@ def _find_doubts(
     for name in list_services(entry.command) if entry.action == "service" else ():
         if first := next((one for one in same if name in list_services(one.command)), None):
             yield f"the entry {first.id!r} names {name!r} already, and only the first entry counts"
-        elif known is not None and name not in {"*", *SHIPPED, *known}:
+        elif known is not None and name.partition("@")[0] not in {"*", *SHIPPED, *known}:
             yield _describe_unknown(name, known)
 
 

@@ -1,123 +1,173 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The distribution's services: which are installed, and on which node each of them runs.
-
-A line of inittab.ssi with the action ``service`` names some services, or by ``*`` all services that
-no other line names. Init does not start a service that no line names.
-"""
+"""The distribution's units: which are enabled, what users have ordered, and what each node runs."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import dataclasses
+import enum
+import re
+from collections.abc import Mapping
 
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
-from ssi.common.wire import Record
-from ssi.node.cluster.state.inittab import Entry, is_service, list_services
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
-ACTION = "service"
-OTHERS = "*"
+MAX_UNITS = 400
+"""All units must fit one message of corosync."""
 
-PREFIX = "rc/"
-"""The prefix of the ids of services: no line of inittab.ssi has such an id."""
-
-MAX_SERVICES = 300
-"""All services must fit one message of corosync."""
+BY_BOOT = 1
+"""The serial number of the start that an enabled unit gets without an order."""
 
 
-def _check_name(name: str) -> None:
-    if not is_service(name):
-        raise ProtocolError(f"{name!r:.80} is no name of a service")
+def is_unit_name(name: str) -> bool:
+    """Return whether a unit may be called `name`."""
+    return re.fullmatch(r"[\w:\\-][\w:.\\@+-]{0,199}\.[a-z]+", name, re.ASCII) is not None
 
 
-class Service(Record):
-    """An installed service, and the runlevels for which it is enabled."""
+class Verb(enum.StrEnum):
+    """What an order asks of a unit."""
 
-    name: str
-    levels: str
-
-    def __post_init__(self) -> None:
-        _check_name(self.name)
+    START = "start"
+    RESTART = "restart"
+    STOP = "stop"
 
 
-class Claim(Record):
-    """A node that runs a service, or is about to start or to stop it; `boot` is the boot ID."""
+class Active(enum.StrEnum):
+    """systemd's ActiveState."""
 
-    service: str
+    ACTIVE = "active"
+    RELOADING = "reloading"
+    ACTIVATING = "activating"
+    DEACTIVATING = "deactivating"
+    FAILED = "failed"
+    INACTIVE = "inactive"
+
+
+class Links(Record):
+    """A unit's relations to other units."""
+
+    after: tuple[str, ...] = ()
+    before: tuple[str, ...] = ()
+    needs: tuple[str, ...] = ()
+    """The unit does not start if one of these has failed to start before it."""
+    follows: tuple[str, ...] = ()
+    """The unit stops and restarts with these."""
+    beside: str = ""
+    """A socket runs on the nodes of this service."""
+
+
+class Order(Record):
+    """The last order for a unit. A node carries out each serial number once."""
+
+    verb: Verb
+    serial: Natural = 0
+    level: str = ""
+    """The runlevel in which the order was given."""
+
+
+class Report(Record):
+    """A unit's state on one node. The node *holds* the unit while processes may exist."""
+
+    unit: str
     node: NodeNumber
     boot: str
+    state: Active
+    serial: Natural = 0
+    """The last start or restart that the node has taken up."""
+    wanted: bool = False
+    pending: bool = False
+    """Whether that start is still under way."""
+    ok: bool = True
 
-    def __post_init__(self) -> None:
-        _check_name(self.service)
+    @property
+    def holds(self) -> bool:
+        """Whether another node must wait before it takes the unit over."""
+        return self.state not in {Active.INACTIVE, Active.FAILED}
 
 
 class Services(Record):
-    """All services, in the order in which they are started."""
+    """All units that are enabled or have been ordered."""
 
-    installed: tuple[Service, ...] = ()
-    holders: frozenset[Claim] = frozenset()
+    links: Mapping[str, Links] = dataclasses.field(default_factory=dict)
+    enabled: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The runlevels of each unit that a boot starts."""
+    orders: Mapping[str, Order] = dataclasses.field(default_factory=dict)
+    reports: tuple[Report, ...] = ()
+    serial: Natural = BY_BOOT
+
+    def list_reports(self, view: View, unit: str | None = None) -> list[Report]:
+        """Return the reports of living nodes, about `unit` or about all units."""
+        return [
+            one for one in self.reports
+            if unit in {None, one.unit} and view.is_alive(one.node, one.boot)
+        ]  # fmt: skip
 
 
-class SetInstalled(Operation[Services], kind="installed"):
-    """A node has listed the installed services."""
+def _tidy(now: Services, view: View) -> Services:
+    """Return `now` without the units that nothing refers to; raises ProtocolError."""
+    reports = now.list_reports(view)
+    used = {*now.enabled, *(one.unit for one in reports if one.state is not Active.INACTIVE)}
+    used |= {name for name, order in now.orders.items() if order.verb is not Verb.STOP}
+    if len(used) > MAX_UNITS or not all(map(is_unit_name, used)):
+        raise ProtocolError(f"{len(used)} units, or a wrong name among them")
+    return dataclasses.replace(
+        now,
+        links={name: links for name, links in now.links.items() if name in used},
+        orders={name: order for name, order in now.orders.items() if name in used},
+        # A user's command may still wait for the report of a unit that has ended.
+        reports=tuple(one for one in reports if one.unit in used or one in reports[-MAX_UNITS:]),
+    )
 
-    installed: tuple[Service, ...]
 
-    def apply(self, now: Services, _: View) -> Services:
-        return Services(self.installed, now.holders)
+class SetEnabled(Operation[Services], kind="enabled"):
+    """A node has listed the enabled units. The orders for the units in `reset` lapse."""
 
-
-class Hold(Operation[Services], kind="hold"):
-    """A node is about to start a service."""
-
-    claim: Claim
+    enabled: Mapping[str, str]
+    links: Mapping[str, Links]
+    reset: tuple[str, ...] = ()
 
     def apply(self, now: Services, view: View) -> Services:
-        living = frozenset(claim for claim in now.holders if view.is_alive(claim.node, claim.boot))
-        return Services(now.installed, living | {self.claim})
+        orders = {name: order for name, order in now.orders.items() if name not in self.reset}
+        links = {**now.links, **self.links}
+        return _tidy(
+            dataclasses.replace(now, enabled=self.enabled, links=links, orders=orders), view
+        )
 
 
-class Release(Operation[Services], kind="release"):
-    """A node has stopped a service."""
+class Give(Operation[Services], kind="give"):
+    """A user, a timer or a socket gives orders."""
 
-    claim: Claim
+    verbs: Mapping[str, Verb]
+    links: Mapping[str, Links]
+    level: str
 
-    def apply(self, now: Services, _: View) -> Services:
-        return Services(now.installed, now.holders - {self.claim})
-
-
-def are_held(services: Services, view: View) -> bool:
-    """Return whether a living node has a service, or is about to start or to end one."""
-    return any(view.is_alive(claim.node, claim.boot) for claim in services.holders)
-
-
-def find_line(lines: Iterable[Entry], name: str) -> Entry | None:
-    """Return the line of inittab.ssi that says where the service `name` runs."""
-    candidates = [line for line in lines if line.action == ACTION]
-    for wanted in name, OTHERS:
-        for line in candidates:
-            if wanted in list_services(line.command):
-                return line
-    return None
+    def apply(self, now: Services, view: View) -> Services:
+        serial = now.serial + 1
+        given = {name: Order(verb, serial, self.level) for name, verb in self.verbs.items()}
+        links, orders = {**now.links, **self.links}, {**now.orders, **given}
+        return _tidy(dataclasses.replace(now, links=links, orders=orders, serial=serial), view)
 
 
-def place_services(lines: Iterable[Entry], installed: Iterable[Service]) -> list[Entry]:
-    """Return an entry for each of the services that a line names."""
-    lines = tuple(lines)
-    placed = []
-    for service in installed:
-        line = find_line(lines, service.name)
-        levels = "".join(level for level in service.levels if line and line.is_in(level))
-        if line and levels:
-            placed.append(Entry(PREFIX + service.name, levels, ACTION, line.where, service.name))
-    return placed
+class Reported(Operation[Services], kind="report"):
+    """A unit's state has changed on a node; `once` if no other node is to run the unit."""
+
+    report: Report
+    once: bool
+
+    def apply(self, now: Services, view: View) -> Services:
+        new, orders = self.report, dict(now.orders)
+        others = (
+            one for one in now.list_reports(view) if (one.unit, one.node) != (new.unit, new.node)
+        )
+        # A job that has ended, as a timer's, must not run again on the next node.
+        has_ended = self.once and new.wanted and not new.holds and new.unit not in now.enabled
+        if has_ended and new.unit in orders and orders[new.unit].serial == new.serial:
+            del orders[new.unit]
+        return dataclasses.replace(now, orders=orders, reports=(*others, new))
 
 
-def is_free(services: Services, entry: Entry, view: View) -> bool:
-    """Return whether each living node that holds the service of `entry` should still run it."""
-    return all(
-        entry.is_for(claim.node, view.init_node)
-        for claim in services.holders
-        if claim.service == entry.command and view.is_alive(claim.node, claim.boot)
-    )
+def are_held(services: Services, view: View, node: int | None = None) -> bool:
+    """Return whether `node`, or any living node, holds a unit."""
+    return any(one.holds and node in {None, one.node} for one in services.list_reports(view))

@@ -4,6 +4,7 @@
 from ssi.node.daemon.applets import (  # noqa: F401 - each module declares its applets
     api,
     init,
+    journalctl,
     loadlevel,
     migrate,
     mounts,
@@ -15,4 +16,5 @@ from ssi.node.daemon.applets import (  # noqa: F401 - each module declares its a
     saved,
     services,
     spawndaemon,
+    systemctl,
 )

@@ -20,7 +20,9 @@ from ssi.node.daemon.applets.command import (
     check_root,
     command,
 )
-from ssi.node.services.init.inittab import FILE, propose_inittab, propose_services, read_inittab
+from ssi.node.process.supervision import Supervisor
+from ssi.node.services.init.inittab import FILE, propose_inittab, read_inittab
+from ssi.node.services.units.orders import propose_enabled
 
 LEAVE_S = 120.0
 LEFT = "the node has left"
@@ -154,8 +156,10 @@ async def _telinit(call: Invocation) -> int:
         inittab = await read_inittab()
         for fault in inittab.faults:
             await call.output.error(f"/{FILE}: {fault}\n")
-        await propose_services(call.cluster)
         propose_inittab(call.cluster, inittab)
+        await propose_enabled(
+            call.cluster, Supervisor(call.space.launcher, call.lineages), strict=True
+        )
         return 1 if inittab.faults else 0
     if level in LEVEL_MEANS:
         await _plan(call, LEVEL_MEANS[level], time.time(), "")

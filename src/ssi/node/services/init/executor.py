@@ -13,11 +13,9 @@ from ssi.common.changes import Changes
 from ssi.node.base.marks import Mark
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import Ran
-from ssi.node.cluster.state.services import PREFIX as SERVICE
-from ssi.node.process.lineages import Lineages
+from ssi.node.process.lineages import Choice, Lineages
 from ssi.node.services.init.jobs import TERM_S, Jobs
 from ssi.node.services.init.plan import Task, lineage_of, list_lasting, list_tasks
-from ssi.node.services.init.rc import Rc
 
 logger = logging.getLogger(__name__)
 
@@ -50,7 +48,7 @@ class Executor:
         """Notified when a job has ended, and when the replicated state has changed."""
         self._cluster = cluster
         self._jobs = jobs
-        self._rc = Rc(cluster, jobs, lineages)
+        self._lineages = lineages
         self._runs: dict[str, _Run] = {}
         self._closed = False
         cluster.on_change.append(lambda *_: self.changes.notify())
@@ -92,8 +90,7 @@ class Executor:
     def _adopt(self, group: asyncio.TaskGroup) -> None:
         """Stop the previous ssid's jobs that the plan no longer wants."""
         wanted = self._tasks()
-        held = {PREFIX + SERVICE + name for name in self._rc.find_held()}
-        for key in self._jobs.find() | held:
+        for key in self._jobs.find():
             if key.startswith(PREFIX) and not self._is_wanted(key, wanted):
                 self._runs[key] = run = _Run()
                 run.stopping = group.create_task(self._stop(key, run))
@@ -102,7 +99,6 @@ class Executor:
         if self._cluster.known is None and not self._closed:
             return  # jobs keep running until the state is known
         wanted = self._tasks()
-        # Services end in the opposite order.
         for key, run in reversed(self._runs.items()):
             if run.stopping is None and not self._is_wanted(key, wanted):
                 run.stopping = group.create_task(self._stop(key, run))
@@ -113,27 +109,31 @@ class Executor:
                 self._runs[key] = _Run(group.create_task(self._follow(key, task)))
 
     async def _follow(self, key: str, task: Task) -> None:
-        if task.is_service:
-            await self._rc.hold(key, task)
-            return
         mark = None
         if task.is_exclusive:
             mark = Mark(lineage_of(task.entry.id), self._cluster.node, floats=True)
             if key not in self._jobs.find():
-                await self._rc.end_strays(task, timeout_s=TERM_S)
+                await self._end_strays(task)
         if task.respawns:
             await self._respawn(key, task, mark)
         else:
             await self._run_once(key, task, mark)
+
+    async def _end_strays(self, task: Task) -> None:
+        """End the processes of an entry that have outlived the node that started them."""
+        view, entry = self._cluster.state.view, task.entry
+        meant = (node for node in view.members if entry.is_for(node, view.init_node))
+        others = tuple(node for node in meant if node != self._cluster.node)
+        choice = Choice(lineage_of(entry.id), floats=True, spared=others)
+        here = dataclasses.replace(choice, spared=(*others, self._cluster.node))
+        choices = {**self._lineages.everywhere(choice), self._cluster.node: here}
+        await self._lineages.end(choices, f"entry {entry.id}", timeout_s=TERM_S)
 
     async def _stop(self, key: str, run: _Run) -> None:
         if run.running:
             run.running.cancel()
             await asyncio.wait({run.running})
         await self._jobs.stop(key)
-        # A node that leaves has waited for its services: a service that still runs is killed.
-        if key.startswith(PREFIX + SERVICE) and not self._closed:
-            await self._rc.end(key.removeprefix(PREFIX + SERVICE))
         self._jobs.forget(key)
         del self._runs[key]
         self.changes.notify()

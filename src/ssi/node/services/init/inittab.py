@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Reads /etc/inittab.ssi and the installed services from the root into the replicated state."""
+"""Reads /etc/inittab.ssi from the root into the replicated state."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -12,8 +13,10 @@ from ssi.common.textfile import decode_text
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import SetEntries
 from ssi.node.cluster.state.inittab import CONSOLE, Inittab, parse_inittab
-from ssi.node.cluster.state.services import Service, SetInstalled
-from ssi.node.services.init.scripts import find_services, list_known, update_scripts
+from ssi.node.process.supervision import Supervisor
+from ssi.node.services.units.catalog import Catalog
+from ssi.node.services.units.orders import propose_enabled
+from ssi.node.userland.inside import in_userland
 from ssi.node.userland.root import SYSROOT
 
 logger = logging.getLogger(__name__)
@@ -31,13 +34,19 @@ def _read(path: Path) -> bytes:
         return file.read(LIMIT + 1)
 
 
+def _list_known() -> set[str]:
+    """Return the names by which a line may mean a unit."""
+    stems = {name.rpartition(".")[0] for name in Catalog().list_names()}
+    return {*stems, *(stem.removesuffix("@") for stem in stems), *os.listdir("/etc/init.d")}
+
+
 async def read_inittab() -> Inittab:
     """Return the file's entries; without the file, a login on each console. Raises SsiError."""
     try:
         # In a thread: while locks are recovered, the root lets its readers wait.
         async with asyncio.timeout(TIMEOUT_S):
             data = await asyncio.to_thread(_read, SYSROOT / FILE)
-            known = await asyncio.to_thread(list_known, SYSROOT)
+            known = await in_userland(_list_known)
     except FileNotFoundError:
         return parse_inittab(CONSOLE)
     except TimeoutError as error:
@@ -49,32 +58,12 @@ async def read_inittab() -> Inittab:
     return parse_inittab(decode_text(data), known)
 
 
-def _scan(root: Path) -> tuple[Service, ...]:
-    update_scripts(root)
-    return find_services(root)
-
-
-async def propose_services(cluster: Cluster) -> None:
-    """Put the installed services into the replicated state; raises SsiError."""
-    try:
-        # In a thread: while locks are recovered, the root lets its readers wait.
-        async with asyncio.timeout(TIMEOUT_S):
-            services = await asyncio.to_thread(_scan, SYSROOT)
-    except TimeoutError as error:
-        raise SsiError("/etc/init.d: the root does not answer") from error
-    except OSError as error:
-        raise SsiError(f"{error.filename}: {error.strerror}") from error
-    if cluster.known and cluster.known.services.installed != services:
-        cluster.propose(SetInstalled(services))
-        await cluster.changes.wait()
-
-
 def propose_inittab(cluster: Cluster, inittab: Inittab) -> None:
     """Have the cluster's init go by `inittab` from now on."""
     cluster.propose(SetEntries(inittab.entries, inittab.default_level))
 
 
-async def begin(cluster: Cluster) -> None:
+async def begin(cluster: Cluster, supervisor: Supervisor) -> None:
     """Read the file for the first time if this is the init node; return when a node has read it.
 
     The next init node keeps these entries, even if a user edits the file meanwhile.
@@ -90,7 +79,7 @@ async def begin(cluster: Cluster) -> None:
             return
         try:
             inittab = await read_inittab()
-            await propose_services(cluster)
+            await propose_enabled(cluster, supervisor, strict=False)
         except SsiError as error:
             logger.error("%s", error)
             await asyncio.sleep(AGAIN_S)

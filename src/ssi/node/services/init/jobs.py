@@ -1,11 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Init's jobs: the launcher runs them on the node's console, and the next ssid finds them."""
+"""Init's jobs: they run on the node's console, and the next ssid finds them."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import dataclasses
 import functools
 import io
 import logging
@@ -13,14 +11,13 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 
-from ssi.node.base.libc import LIBC
-from ssi.node.base.marks import Mark, make_limits
-from ssi.node.base.smallfiles import closing_fd
-from ssi.node.base.waiting import by_own_thread, wait_at_most
+from ssi.node.base.marks import Mark
+from ssi.node.base.processes import find_start
+from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import Entry
-from ssi.node.userland.launcher import Launcher, Program
-from ssi.node.userland.root import SYSROOT
+from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.userland.launcher import LOST, Program
 
 logger = logging.getLogger(__name__)
 
@@ -30,7 +27,6 @@ TERM_S = 5.0
 LIMIT_S = 300.0
 AGAIN_S = 1.0
 CONSOLE = "/dev/console"
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def _open_device(path: str, flags: int) -> int:
@@ -47,17 +43,13 @@ def _open_standard(root: str) -> tuple[io.FileIO, io.FileIO]:
     return io.FileIO(root + os.devnull), console
 
 
-def _sync_root() -> None:
-    with closing_fd(os.open(SYSROOT, os.O_RDONLY | os.O_CLOEXEC)) as fd:
-        LIBC.syncfs(fd)
-
-
 class Jobs:
     """The jobs of this node. One task at a time may run or stop one key."""
 
-    def __init__(self, cluster: Cluster, launcher: Launcher, console: str) -> None:
+    def __init__(self, cluster: Cluster, supervisor: Supervisor, console: str) -> None:
         self._cluster = cluster
-        self._launcher = launcher
+        self._supervisor = supervisor
+        self._launcher = supervisor.launcher
         self._console = console
 
     async def wait_known(self) -> None:
@@ -93,14 +85,9 @@ class Jobs:
 
         Cancellation leaves the job alone.
         """
-        pid = await self._start(key, Program(argv, environment), mark)
-        status = os.waitstatus_to_exitcode(await self._launcher.wait(key))
-        if key not in self._launcher.keys:
-            # The launcher was killed, and the job may be alive; the job must not run twice.
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(pid, signal.SIGKILL)
-        # The job's writes must be on disk before another node learns that the job has run.
-        await asyncio.to_thread(_sync_root)
+        code = await self._supervisor.wait(await self._start(key, Program(argv, environment), mark))
+        await self._supervisor.sync()
+        status = LOST if code is None else code
         return status if status >= 0 else 128 - status
 
     async def run_script(
@@ -120,38 +107,27 @@ class Jobs:
         if status:
             logger.warning("%s ended with status %d", what, status)
 
-    async def _start(self, key: str, program: Program, mark: Mark | None) -> int:
+    async def _start(self, key: str, program: Program, mark: Mark | None) -> Process:
         while True:
             await self._launcher.wait_connected()
             try:
-                if mark:
-                    limits = make_limits(self._launcher.pid, mark)
-                    program = dataclasses.replace(program, limits=limits)
                 # A process that has files of the ramdisk's mounts cannot move.
                 root = f"/proc/{self._launcher.pid}/root"
                 null, console = await by_own_thread(functools.partial(_open_standard, root))
                 with null, console:
                     standard = [null.fileno(), console.fileno(), console.fileno()]
-                    return await self._launcher.start(key, program, standard)
+                    return await self._supervisor.start(key, program, standard, mark)
             except OSError as error:  # no memory, too many processes: a temporary error
                 logger.warning("job %s: %s", key, error)
                 await asyncio.sleep(AGAIN_S)
 
     async def stop(self, key: str) -> None:
         """Stop the job under `key`: SIGTERM, then SIGKILL; return when the job is gone."""
-        self._signal(key, signal.SIGTERM)
-        self._signal(key, signal.SIGCONT)
-        if not await wait_at_most(TERM_S, self._launcher.wait(key)):
+        pid = self._launcher.pid_of(key) or 0
+        process = Process(pid, find_start(pid), key)
+        if pid and not await self._supervisor.stop(process, signal.SIGTERM, timeout_s=TERM_S):
             logger.warning("job %s does not end: killed", key)
-            self._signal(key, signal.SIGKILL)
-            await self._launcher.wait(key)
 
     def forget(self, key: str) -> None:
         """Forget a job that has ended: the key may be used again."""
         self._launcher.forget(key)
-
-    def _signal(self, key: str, number: int) -> None:
-        # Each job is a session and a group of its own.
-        if pid := self._launcher.pid_of(key):
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(pid, number)

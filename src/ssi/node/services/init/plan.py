@@ -10,7 +10,7 @@ from ssi.common.wire import Value
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.init import Mark, Phase
 from ssi.node.cluster.state.inittab import BEFORE, IN_LEVEL, WAITED, Entry
-from ssi.node.cluster.state.services import ACTION, place_services
+from ssi.node.cluster.state.services import are_held
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
 
@@ -28,18 +28,13 @@ class Task(Value):
         return self.entry.action == "respawn"
 
     @property
-    def is_service(self) -> bool:
-        """Whether the distribution's script starts and stops the entry."""
-        return self.entry.action == ACTION
-
-    @property
     def is_exclusive(self) -> bool:
         """Whether the processes that a former node has left must end before the entry starts.
 
         An entry for all nodes has no former node, and a getty's descendants are its users'.
         """
         entry = self.entry
-        is_login = not self.is_service and re.match(r"\S*getty\s", entry.command)
+        is_login = re.match(r"\S*getty\s", entry.command)
         return entry.where != "all" and entry.action != "shutdown" and not is_login
 
 
@@ -52,13 +47,14 @@ def _in_order(state: State) -> list[Entry]:
     """Return the entries in the order in which they run, without entries of other runlevels."""
     init = state.init
     if init.shutdown and init.is_going_down:
-        stopping = init.shutdown.phase is Phase.STOPPING
+        stopping = init.shutdown.phase is Phase.STOPPING and not are_held(
+            state.services, state.view
+        )
         return [entry for entry in init.entries if stopping and entry.action == "shutdown"]
     first = [entry for entry in init.entries if entry.action == "sysinit"]
     boot = [e for e in init.entries if e.action in BEFORE and e.action != "sysinit"]
     level = [e for e in init.entries if e.action in IN_LEVEL and e.is_in(init.level)]
-    services = place_services(init.entries, state.services.installed)
-    return first + boot + level + [entry for entry in services if entry.is_in(init.level)]
+    return first + boot + level
 
 
 def _is_waited_for(entry: Entry) -> bool:
@@ -67,8 +63,6 @@ def _is_waited_for(entry: Entry) -> bool:
 
 def _make_task(state: State, entry: Entry, node: int) -> Task:
     mark = state.init.mark_for(entry, node, state.view.boot_of(node))
-    if entry.action == ACTION:
-        return Task(entry.id, entry, mark)
     digest = hashlib.sha256(entry.command.encode()).hexdigest()[:8]
     # An entry that lasts through a change of runlevel keeps its key.
     turn = "" if entry.action in (*BEFORE, "respawn") else f"{state.init.turn}."
@@ -102,7 +96,7 @@ def list_lasting(state: State, node: int) -> frozenset[str]:
         for entry in _in_order(state)
         if entry.is_for(node, state.view.init_node)
     ]
-    return frozenset(task.key for task in tasks if task.respawns or task.is_service)
+    return frozenset(task.key for task in tasks if task.respawns)
 
 
 def is_through(state: State, *, actions: tuple[str, ...]) -> bool:

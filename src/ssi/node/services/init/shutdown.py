@@ -126,9 +126,14 @@ class ShutdownDriver:
 
     async def _shut_down_alone(self) -> None:
         """This node alone is shut down: its services end first; until then there is a way back."""
-        await self._wait_stopped(
-            lambda: self._state is not NodeState.SHUTDOWN or self._executor.idle
-        )
+
+        def has_stopped() -> bool:
+            state = self._cluster.state
+            return self._executor.idle and not are_held(
+                state.services, state.view, self._cluster.node
+            )
+
+        await self._wait_stopped(lambda: self._state is not NodeState.SHUTDOWN or has_stopped())
         if self._state is NodeState.SHUTDOWN:
             node = self._cluster.node
             self._cluster.set_state(node, NodeState.GOINGDOWN, "the node's services have ended")

@@ -11,18 +11,18 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Place
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice, Lineages
+from ssi.node.process.supervision import Supervisor
 from ssi.node.services.keepalive.plan import Step, find_moved, lineage_of, list_steps, next_time
 from ssi.node.services.keepalive.run import PREFIX, Run
-from ssi.node.userland.launcher import Launcher
 
 
 class Executor:
     """Follows a run for each slot that this node holds."""
 
-    def __init__(self, cluster: Cluster, launcher: Launcher, lineages: Lineages) -> None:
+    def __init__(self, cluster: Cluster, supervisor: Supervisor) -> None:
         self._cluster = cluster
-        self._launcher = launcher
-        self._lineages = lineages
+        self._supervisor = supervisor
+        self._launcher = supervisor.launcher
         self._runs: dict[int, tuple[Run, asyncio.Task[None]]] = {}
         self._closed = False
 
@@ -60,7 +60,7 @@ class Executor:
     def _follow(self, group: asyncio.TaskGroup, numbers: Collection[int]) -> None:
         for number in numbers:
             if number not in self._runs and not self._closed:
-                run = Run(self._cluster, self._launcher, self._lineages, number)
+                run = Run(self._cluster, self._supervisor, number)
                 self._runs[number] = run, group.create_task(run.follow())
         for number, (_, task) in tuple(self._runs.items()):
             if task.done() and number not in numbers:

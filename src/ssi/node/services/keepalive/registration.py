@@ -23,8 +23,8 @@ from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.keepalive import Keepalive
 from ssi.node.cluster.state.program import EVERYWHERE, MAX_TEXT, NEVER, Policy, Program, Spread
 from ssi.node.cluster.state.slots import MAX_SLOTS, Slot
-from ssi.node.services.keepalive.accounts import find_account
 from ssi.node.services.keepalive.config import Group, parse_config
+from ssi.node.userland.accounts import find_account
 from ssi.node.userland.local import Request
 
 TIMEOUT_S = 10.0

@@ -15,26 +15,25 @@ import dataclasses
 import functools
 import logging
 import os
-import signal
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from pathlib import Path
 from typing import TypeVar
 
 from ssi.common.errors import SsiError
-from ssi.node.base.marks import Mark, make_limits, mark_process
-from ssi.node.base.processes import PARENT, START, is_ending, read_stat, start_of
-from ssi.node.base.smallfiles import closing_fd, on_failure
-from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
+from ssi.node.base.marks import Mark, mark_process
+from ssi.node.base.processes import start_of
+from ssi.node.base.smallfiles import on_failure
+from ssi.node.base.waiting import by_own_thread, wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Ended, Moved, Started
 from ssi.node.cluster.state.program import Program
 from ssi.node.cluster.state.slots import ENDS, UNKNOWN, Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
-from ssi.node.process.lineages import Choice, Lineages, list_chosen
-from ssi.node.services.keepalive.accounts import Account, find_account
+from ssi.node.process.lineages import Choice
+from ssi.node.process.supervision import PATH, Process, Supervisor
 from ssi.node.services.keepalive.plan import is_time, lineage_of
-from ssi.node.userland.launcher import Launcher
+from ssi.node.userland.accounts import Account, find_account
 from ssi.node.userland.launcher import Program as Start
 
 logger = logging.getLogger(__name__)
@@ -44,7 +43,6 @@ T = TypeVar("T")
 PREFIX = "keep."
 """The prefix of keepalive's job keys."""
 
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 CANNOT_START = 127
 
 DAEMONIZES_S = 60.0
@@ -65,44 +63,14 @@ def _prepare(program: Program, root: Path) -> tuple[Account, list[int]]:
     return account, [null, log, log]
 
 
-def _find_daemon(choice: Choice) -> int | None:
-    """Return the lineage's oldest process whose parent is not one of the lineage's processes."""
-    lineage = {}
-    for pid in list_chosen(choice):
-        with contextlib.suppress(OSError):
-            if pid != choice.leader and not is_ending(pid):
-                lineage[pid] = read_stat(pid)
-    eldest = [pid for pid, fields in lineage.items() if int(fields[PARENT]) not in lineage]
-    return min(eldest, key=lambda pid: int(lineage[pid][START]), default=None)
-
-
-async def _wait_gone(pid: int, start_time: int) -> None:
-    """Wait until the process that has this PID since `start_time` has ended."""
-    try:
-        fd = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    with closing_fd(fd), contextlib.suppress(OSError):  # the process has just ended
-        if start_of(pid) == start_time:
-            await wait_readable(fd)
-
-
-def _signal_program(pid: int, number: int) -> None:
-    """Send a signal to a process, and to its group if it leads one."""
-    with contextlib.suppress(ProcessLookupError):
-        send: Callable[[int, int], None] = os.killpg if os.getpgid(pid) == pid else os.kill
-        send(pid, number)
-
-
 class Run:
     """Follows one run, which the replicated state has given to this node."""
 
-    def __init__(
-        self, cluster: Cluster, launcher: Launcher, lineages: Lineages, number: int
-    ) -> None:
+    def __init__(self, cluster: Cluster, supervisor: Supervisor, number: int) -> None:
         self._cluster = cluster
-        self._launcher = launcher
-        self._lineages = lineages
+        self._supervisor = supervisor
+        self._launcher = supervisor.launcher
+        self._lineages = supervisor.lineages
         self._choice = Choice(0)
         self._number = number
         self._key = f"{PREFIX}{number}"
@@ -141,6 +109,10 @@ class Run:
     @property
     def _mark(self) -> Mark:
         return Mark(self._choice.lineage, self._cluster.node, self._choice.floats)
+
+    @property
+    def _process(self) -> Process:
+        return Process(self._pid, self._start_time, self._key)
 
     @property
     def _local_choice(self) -> Choice:
@@ -208,13 +180,12 @@ class Run:
             start = Start(
                 [program.path, *program.args], environment,
                 uid=account.uid, gid=account.gid, groups=account.groups,
-                limits=make_limits(self._launcher.pid, self._mark),
             )  # fmt: skip
-            pid = await self._launcher.start(self._key, start, standard)
+            process = await self._supervisor.start(self._key, start, standard, self._mark)
         finally:
             os.close(standard[0])
             os.close(standard[1])
-        self._note(pid, SlotState.OK)
+        self._note(process.pid, SlotState.OK)
         return None
 
     def _note(self, pid: int, state: SlotState) -> bool:
@@ -245,12 +216,11 @@ class Run:
             await asyncio.wait({ending, ordered}, return_when=asyncio.FIRST_COMPLETED)
             if not ending.done():
                 self._wanted_end = True
-                _signal_program(self._pid, program.term_signal)
-                _signal_program(self._pid, signal.SIGCONT)  # a stopped process could not react
-                await asyncio.wait({ending}, timeout=program.term_wait_s)
-            if not ending.done():
-                logger.warning("%s does not end: killed", program.path)
-                _signal_program(self._pid, signal.SIGKILL)
+                stopping = self._supervisor.stop(
+                    self._process, program.term_signal, timeout_s=program.term_wait_s
+                )
+                if not await stopping:
+                    logger.warning("%s does not end: killed", program.path)
             return await ending
         finally:
             ending.cancel()
@@ -266,7 +236,7 @@ class Run:
             may_continue = status == 0 or self._state is SlotState.DAEMONIZE
             if not may_continue or self._wanted_end or time.monotonic() > until:
                 return status
-            heir = await by_own_thread(functools.partial(_find_daemon, self._local_choice))
+            heir = await self._supervisor.find_daemon(self._local_choice)
             if heir is None:
                 return status
             self._note(heir, SlotState.DAEMONIZE)
@@ -276,15 +246,12 @@ class Run:
         return not await wait_at_most(SETTLES_S, self._wait_process())
 
     async def _wait_process(self) -> int:
+        code = await self._supervisor.wait(self._process)
         job = self._launcher.job_of(self._key)
-        if job and job[0] == self._pid:
-            status = await self._launcher.wait(self._key)
-            if self._launcher.job_of(self._key):
-                code = os.waitstatus_to_exitcode(status)
-                return code if code >= 0 else 128 - code
-        # The process is not the launcher's child, or the launcher was killed.
-        await _wait_gone(self._pid, self._start_time)
-        return UNKNOWN
+        # Another parent's child ends here too when it moves.
+        if code is None or not job or job[0] != self._pid:
+            return UNKNOWN
+        return code if code >= 0 else 128 - code
 
     async def _hand_over(self, status: int) -> bool:
         """Give the slot to the node to which the process has moved; False if the process has ended.

@@ -17,7 +17,6 @@ from ssi.node.cluster.state.init import (
     Shutdown,
 )
 from ssi.node.cluster.state.inittab import BEFORE, parse_inittab
-from ssi.node.cluster.state.services import Claim, Hold, Release, Service, SetInstalled, is_free
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
 from ssi.node.services.init.plan import is_through, list_lasting, list_tasks
@@ -34,14 +33,6 @@ o3:34:once@2:/bin/once
 rs:34:respawn:/bin/service
 ge:345:respawn@all:/sbin/getty
 sd::shutdown:/etc/down
-"""
-
-
-SERVICES = """\
-id:3:initdefault:
-rc:2345:service:*  # the others
-al:345:service@all:ssh ntpd
-tw:3:service@2:nginx
 """
 
 
@@ -199,55 +190,6 @@ def test_marks_of_former_lives_are_not_kept() -> None:
     members.apply(SetLevel("4"))
     members.finish(1, "w4")
     assert not [mark for mark in members.state.init.done if "boot-2" in mark.life]
-
-
-def with_services(*nodes: int, installed: dict[str, str]) -> Members:
-    """Members with services for which packages have made links."""
-    members = Members(*nodes, text=SERVICES)
-    members.apply(SetInstalled(tuple(Service(*one) for one in installed.items())))
-    return members
-
-
-def hold(members: Members, service: str, node: int, operation=Hold) -> None:
-    boot = members.state.view.boot_of(node)
-    members.apply(operation(Claim(service, node, boot)))
-
-
-def test_services_run_where_a_line_says() -> None:
-    installed = {"cron": "2345", "ssh": "2345", "nginx": "345", "rescue": "2", "atd": "345"}
-    members = with_services(1, 2, 3, installed=installed)
-    assert members.ids(1) == ["rc/cron", "rc/ssh", "rc/atd"]
-    assert members.ids(2) == ["rc/ssh", "rc/nginx"]
-    assert members.ids(3) == ["rc/ssh"]
-    members.kill(1)
-    assert members.ids(2) == ["rc/cron", "rc/ssh", "rc/nginx", "rc/atd"]
-    members.apply(SetLevel("2"))
-    assert members.ids(2) == ["rc/cron", "rc/rescue"]
-
-
-def test_without_a_line_for_services_none_is_started() -> None:
-    members = up(1)
-    members.apply(SetInstalled((Service("cron", "2345"),)))
-    assert members.ids(1) == ["rs", "ge"]
-
-
-def test_a_service_waits_for_the_node_that_gives_it_up() -> None:
-    members = with_services(1, 2, installed={"cron": "2345"})
-    hold(members, "cron", 1)
-
-    def free(node: int) -> bool:
-        (task,) = list_tasks(members.state, node)
-        return is_free(members.state.services, task.entry, members.state.view)
-
-    assert free(1)
-    members.read(SERVICES.replace("service:*", "service@2:*"))
-    assert not members.ids(1)
-    assert not free(2)
-    hold(members, "cron", 1, Release)
-    assert free(2)
-    hold(members, "cron", 1)
-    members.kill(1)
-    assert free(2), "who is dead has nothing"
 
 
 def test_running_entries_continue_while_init_waits_for_a_new_entry() -> None:

@@ -41,10 +41,10 @@ from ssi.node.cluster.state.program import MAX_TEXT, Policy, Program, Spread
 from ssi.node.cluster.state.slots import MAX_SLOTS, Mode, Slot, SlotState
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState
-from ssi.node.services.keepalive.accounts import find_account
 from ssi.node.services.keepalive.config import Group, Member, parse_config
 from ssi.node.services.keepalive.plan import find_moved, lineage_of, list_steps, next_time
 from ssi.node.services.keepalive.record import parse_record, render_record
+from ssi.node.userland.accounts import find_account
 from support.operations import apply_all
 
 S = SlotState

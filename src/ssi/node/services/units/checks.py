@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which settings of a unit ssid honours, and why a unit cannot start."""
+
+from __future__ import annotations
+
+from ssi.common.errors import UsageError
+from ssi.node.services.units import conditions, execution, sandbox, sockets, timers
+from ssi.node.services.units.lifecycle import COMMANDS, RESTARTS
+from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span
+from ssi.node.services.units.unit import Unit
+
+_HONOURED = {
+    *execution.HONOURED, *sandbox.HONOURED, *sandbox.REFUSED, *sockets.HONOURED, *timers.HONOURED,
+    *COMMANDS.values(),
+    *(kind + name for kind in ("Condition", "Assert") for name in conditions.TESTS),
+    "Description", "Documentation", "SourcePath", "Wants", "Requires", "BindsTo", "PartOf", "After",
+    "Before", "DefaultDependencies", "RequiresMountsFor", "ReloadPropagatedFrom", "Sockets",
+    "PropagatesReloadTo", "RefuseManualStart", "RefuseManualStop", "StartLimitIntervalSec",
+    "StartLimitInterval", "StartLimitBurst", "Type", "RemainAfterExit", "PIDFile",
+    "Restart", "RestartSec", "RestartPreventExitStatus", "RestartForceExitStatus", "RuntimeMaxSec",
+    "SuccessExitStatus", "TimeoutSec", "TimeoutStartSec", "TimeoutStopSec", "KillMode",
+    "KillSignal", "SendSIGKILL", "NotifyAccess", "ReloadSignal",
+}  # fmt: skip
+
+_TO_SYSLOG = {"journal", "syslog", "inherit", "socket", "null", *execution.OUTPUTS}
+_VALUES = {
+    "Type": {"simple", "exec", "idle", "forking", "oneshot", "notify", "notify-reload"},
+    "StandardInput": {"null", "socket"}, "StandardOutput": _TO_SYSLOG, "StandardError": _TO_SYSLOG,
+}  # fmt: skip
+"""The settings of which ssid honours only some values."""
+
+
+def list_ignored(unit: Unit) -> list[str]:
+    """Return the settings of a unit that have no effect here."""
+    ignored = []
+    for name, values in unit.settings.items():
+        section, _, key = name.partition(".")
+        if not values or section == "Install" or "X-" in {section[:2], key[:2]}:
+            continue
+        if section not in {"Unit", unit.kind.capitalize()} or key not in _HONOURED:
+            ignored += [f"{key}="] * (values != ("shutdown.target",))
+        elif key in _VALUES and values[-1].partition(":")[0] not in _VALUES[key]:
+            ignored.append(f"{key}={values[-1]}")
+    others = (".path", ".mount", ".automount", ".swap")
+    return ignored + [name for name in unit.names("Wants", "Requires") if name.endswith(others)]
+
+
+def _check(unit: Unit) -> None:
+    for key in sorted(sandbox.REFUSED):
+        if parse_flag(unit.one(key, "no")) is not False:
+            raise UsageError(
+                f"{key}= would drop rights, and is not supported; a drop-in can reset it"
+            )
+    counts = {key: len(unit.commands(key)) for key in COMMANDS.values()}
+    if unit.kind == "service" and not counts["ExecStart"] + counts["ExecStop"]:
+        raise UsageError("the service has no ExecStart=")
+    if counts["ExecStart"] > 1 and unit.type != "oneshot":
+        raise UsageError("only Type=oneshot may have more than one ExecStart=")
+    # The life cycle relies on these values, and cannot fail.
+    for key in "RestartSec", "RuntimeMaxSec", "StartLimitIntervalSec", "StartLimitInterval":
+        parse_span(unit.one(key, "0"))
+    for key in "SuccessExitStatus", "RestartPreventExitStatus", "RestartForceExitStatus":
+        unit.codes(key)
+    for key in "KillSignal", "ReloadSignal":
+        parse_signal(unit.one(key, "TERM"))
+    for key in "SendSIGKILL", "RefuseManualStart", "RefuseManualStop":
+        unit.flag(key)
+    _ = unit.timeout("TimeoutStartSec"), unit.timeout("TimeoutStopSec"), unit.triggered
+    _ = unit.choice("Restart", *RESTARTS), unit.number("StartLimitBurst", "5"), unit.kill_mode
+    _ = unit.remains, execution.read_limits(unit), sandbox.describe_sandbox(unit, 0, (), "")
+    if unit.kind == "timer":
+        timers.check(unit)
+
+
+def find_fault(unit: Unit) -> str:
+    """Return why an existing unit cannot start, or ""."""
+    try:
+        _check(unit)
+    except UsageError as error:
+        return str(error)
+    return ""

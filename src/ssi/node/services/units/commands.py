@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Starts a unit's commands: their descriptors, and the logger that carries their output."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+from collections.abc import Mapping, Sequence
+
+from ssi.node.base.marks import Mark
+from ssi.node.base.smallfiles import closing_fd
+from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.services.units import execution
+from ssi.node.services.units.unit import Command, Unit
+from ssi.node.userland.inside import in_userland
+from ssi.node.userland.launcher import Program
+
+PREFIX = "unit."
+"""The prefix of the units' job keys."""
+
+LOGGER = f"{PREFIX}log."
+
+Sockets = Sequence[tuple[str, int]]
+"""The descriptors that a service gets from socket units, with their names."""
+
+
+class Commands:
+    """The commands of one unit. A logger is a job of the launcher, so output outlives ssid."""
+
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor = supervisor
+        self._log = -1
+
+    def close(self) -> None:
+        """Let the logger end with the last of the unit's processes."""
+        if self._log >= 0:
+            os.close(self._log)
+        self._log = -1
+
+    async def _open_log(self, unit: Unit, null: int) -> int:
+        if self._log < 0:
+            reading, self._log = os.pipe()
+            argv = ["logger", "--socket-errors=off", "-p", "daemon.info", "-t", unit.tag]
+            try:
+                key = LOGGER + secrets.token_hex(8)
+                await self._supervisor.start(
+                    key, Program(argv, {"PATH": PATH}), [reading, null, null]
+                )
+            finally:
+                os.close(reading)
+        return self._log
+
+    async def run_helper(self, key: str, unit: Unit, program: Program) -> None:
+        """Run a program of root to its end, with the unit's log; raises OSError, SsiError."""
+        with closing_fd(await in_userland(lambda: os.open(os.devnull, os.O_RDWR))) as null:
+            log = await self._open_log(unit, null)
+            process = await self._supervisor.start(key, program, [null, log, log])
+        await self._supervisor.wait(process)
+
+    async def start(
+        self, key: str, unit: Unit, command: Command, mark: Mark, variables: Mapping[str, str],
+        sockets: Sockets | None,
+    ) -> Process:  # fmt: skip
+        """Start a command; `sockets` is None unless it is ExecStart=. Raises OSError, SsiError."""
+        fds = [fd for _, fd in sockets or ()]
+        is_inetd = bool(fds) and unit.one("StandardInput") == "socket"
+        if sockets and not is_inetd:
+            names = ":".join(name for name, _ in sockets)
+            variables = {**variables, "LISTEN_FDS": str(len(fds)), "LISTEN_FDNAMES": names}
+        output = unit.one("StandardOutput", "socket" if is_inetd else "journal")
+        values = output, unit.one("StandardError", "inherit")
+        with contextlib.ExitStack() as stack:
+
+            def prepare() -> tuple[Program, list[int | None]]:
+                program = execution.make_program(
+                    unit, command, variables, is_start=sockets is not None
+                )
+                opened = [os.open(os.devnull, os.O_RDWR), *map(execution.open_output, values)]
+                for fd in filter(None, opened):
+                    stack.callback(os.close, fd)
+                return program, opened
+
+            program, (null, *files) = await in_userland(prepare)
+            assert null is not None
+            standard = [fds[0] if is_inetd else null]
+            for value, file in zip(values, files, strict=True):
+                if is_inetd and value == "socket":
+                    standard.append(fds[0])
+                elif value == "inherit" and (is_inetd or len(standard) > 1):
+                    standard.append(standard[-1])
+                else:
+                    standard.append(file or await self._open_log(unit, null))
+            given = standard if is_inetd else standard + fds
+            return await self._supervisor.start(
+                key, program, given, mark, execution.read_limits(unit)
+            )

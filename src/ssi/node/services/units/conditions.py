@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""ConditionPathExists= and its kin. The tests read files, in a thread of `in_userland`."""
+
+from __future__ import annotations
+
+import fnmatch
+import glob
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from ssi.node.services.units.syntax import parse_flag
+from ssi.node.services.units.unit import Unit
+
+
+def _is_writable(path: str) -> bool:
+    return Path(path).exists() and not os.statvfs(path).f_flag & os.ST_RDONLY
+
+
+def _is_virtual(kind: str) -> bool:
+    is_uml = Path("/sys/devices/platform/uml-blkdev.0").exists()
+    flag = parse_flag(kind)
+    return is_uml == flag if flag is not None else is_uml and kind in {"vm", "uml"}
+
+
+TESTS: dict[str, Callable[[str], object]] = {
+    "PathExists": os.path.exists,
+    "PathExistsGlob": glob.glob,
+    "PathIsDirectory": os.path.isdir,
+    "PathIsSymbolicLink": os.path.islink,
+    "PathIsMountPoint": os.path.ismount,
+    "PathIsReadWrite": _is_writable,
+    "DirectoryNotEmpty": lambda path: os.path.isdir(path) and os.listdir(path),
+    "FileNotEmpty": lambda path: Path(path).is_file() and Path(path).stat().st_size,
+    "FileIsExecutable": lambda path: Path(path).is_file() and os.access(path, os.X_OK),
+    "Virtualization": _is_virtual,
+    "Host": lambda pattern: fnmatch.fnmatch(os.uname().nodename, pattern),
+    "Architecture": lambda name: name in {"x86-64", "native"},
+    "User": lambda name: name in {"root", "0", "@system"},
+    "ACPower": parse_flag,
+    "FirstBoot": lambda flag: not parse_flag(flag),
+    # A node has all capabilities, and neither a security module nor an option for a unit.
+    "Capability": bool,
+    "Security": lambda _: False,
+    "KernelCommandLine": lambda _: False,
+    "NeedsUpdate": lambda _: False,
+}
+
+
+def _holds(name: str, value: str) -> bool:
+    value = value.removeprefix("|")
+    return bool(TESTS[name](value.removeprefix("!"))) != value.startswith("!")
+
+
+def find_unmet(unit: Unit, kind: str) -> str:
+    """Return a setting of the kind ``Condition`` or ``Assert`` that forbids a start, or ""."""
+    given = [(name, value) for name in TESTS for value in unit.all(kind + name)]
+    unmet = [one for one in given if not _holds(*one)]
+    # Of the settings that begin with |, one is enough.
+    if any(one[1].startswith("|") and one not in unmet for one in given):
+        unmet = [one for one in unmet if not one[1].startswith("|")]
+    return next((f"{kind}{name}={value} was not met" for name, value in unmet), "")

@@ -1,0 +1,277 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""confine.py PATH ARG0 ARG...: executes a unit's command in its sandbox.
+
+The root's Python runs this file as root, and the file imports nothing of SSI. $SANDBOX has
+sandbox.py's instructions as JSON, with the command's account and environment: a variable of the
+unit must not steer a process of root.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import fcntl
+import json
+import os
+import signal
+import struct
+import sys
+
+NAMESPACE, EXEC = 226, 203
+"""systemd's exit statuses."""
+
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
+_CAPSET, _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 126, 428, 429, 442
+_NEW_MOUNTS, _NEW_USERS, _NEW_NETWORK = 0x20000, 0x10000000, 0x40000000
+_HERE, _RECURSIVE, _CLONE, _FROM_FD = -100, 0x8000, 1, 4
+_READ_ONLY, _NO_SETUID, _NO_DEVICES, _NO_EXEC, _SLAVES = 1, 2, 4, 8, 0x84000
+_KEEP_CAPS, _DROP_BOUND, _SECURE_BITS, _NO_NEW_PRIVILEGES, _AMBIENT, _RAISE = 8, 24, 28, 38, 47, 2
+_ALLOW, _KILL, _FAIL, _MASKED_EQUAL, _SETS_NO_NEW_PRIVILEGES = 0x7FFF0000, 1 << 31, 0x50000, 7, 3
+_LOOPBACK_UP = 0x8914, struct.pack("16sH22x", b"lo", 1)
+
+
+def _call(function: str, *arguments: int | str | bytes | None) -> int:
+    words = (os.fsencode(one) if isinstance(one, str) else one for one in arguments)
+    packed = (ctypes.c_long(one) if isinstance(one, int) else one for one in words)
+    result: int = getattr(_LIBC, function)(*packed)
+    if result < 0:
+        what = next((one for one in arguments if isinstance(one, str) and "/" in one), function)
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), what)
+    return result
+
+
+# -- mounts --------------------------------------------------------------------------------------
+
+
+def _copy_tree(path: str) -> int:
+    return _call("syscall", _OPEN_TREE, _HERE, path, _CLONE | _RECURSIVE | os.O_CLOEXEC)
+
+
+def _attach(tree: int, path: str) -> None:
+    if not os.path.lexists(path):  # within a tmpfs of the sandbox
+        is_directory = os.fstat(tree).st_mode & 0o170000 == 0o040000
+        os.makedirs(path if is_directory else path.rpartition("/")[0], exist_ok=True)
+        if not is_directory:
+            os.mknod(path)
+    _call("syscall", _MOVE_MOUNT, tree, "", _HERE, path, _FROM_FD)
+
+
+def _set_flags(path: str, on: int, off: int = 0, depth: int = _RECURSIVE) -> None:
+    flags = struct.pack("=4Q", on, off, 0, 0)
+    _call("syscall", _MOUNT_SETATTR, _HERE, path, depth, flags, len(flags))
+
+
+def _mount(path: str, how: str, argument: str, tree: int) -> None:
+    if how == "link":
+        os.symlink(argument, path)  # noqa: PTH211 - pathlib takes long to load
+    elif how in {"proc", "tmpfs"}:
+        options = [word for word in argument.split(",") if word and word != "ro"]
+        options = ["mode=755"] * (how == "tmpfs") + options
+        _call("mount", how, path, how, _NO_SETUID | _NO_DEVICES, ",".join(options))
+    elif how == "hide" and os.path.isdir(path):
+        _call("mount", "tmpfs", path, "tmpfs", _READ_ONLY, "mode=0")
+    elif how == "hide":
+        _attach(_copy_tree(os.devnull), path)
+        _set_flags(path, _READ_ONLY | _NO_DEVICES)
+    else:
+        if path != "/":
+            _attach(tree if tree >= 0 else _copy_tree(path), path)
+        on = {"ro": _READ_ONLY, "bind-ro": _READ_ONLY, "noexec": _NO_EXEC}.get(how, 0)
+        _set_flags(path, on, _NO_EXEC * (how == "exec"))
+
+
+def _make_mounts(mounts: list[list[str]]) -> None:
+    _call("unshare", _NEW_MOUNTS)
+    _call("mount", None, "/", None, _SLAVES, None)
+    steps = []
+    for given, how, argument in mounts:
+        path = given.lstrip("-") if how == "link" else os.path.realpath(given.lstrip("-"))
+        source = argument if how.startswith("bind") else path
+        if not given.startswith("-") or os.path.lexists(source):
+            # A copy from before all changes keeps a directory as it is below a closed one.
+            tree = _copy_tree(source) if how in {"keep", "bind", "bind-ro"} else -1
+            # Parents come first, and at one path the stricter step comes last.
+            order = how.endswith("exec"), path, how != "keep", how in {"ro", "hide"}
+            steps.append((order, how, argument, tree))
+    steps.sort()
+    for (_, path, *_), how, argument, tree in steps:
+        # An earlier step may have hidden the path.
+        if os.path.lexists(path) or tree >= 0 or how == "link":
+            _mount(path, how, argument, tree)
+        elif not any(other[1] in {"hide", "tmpfs", "proc"} and path.startswith(f"{other[0][1]}/")
+                     for other in steps):  # fmt: skip
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), path)
+    for (_, path, *_), how, argument, _ in steps:
+        if how == "tmpfs" and "ro" in argument.split(","):
+            _set_flags(path, _READ_ONLY, depth=0)
+
+
+# -- users and capabilities ----------------------------------------------------------------------
+
+
+def _enter_users(uid: int, gid: int) -> None:
+    """Enter a user namespace that knows only root and this account; a child writes its maps."""
+    reading, writing = os.pipe()
+    own = os.getpid()
+    if not (child := os.fork()):
+        os.close(writing)
+        os.read(reading, 1)
+        for name, number in ("uid_map", uid), ("gid_map", gid):
+            lines = "".join(f"{one} {one} 1\n" for one in {0, number})
+            os.write(os.open(f"/proc/{own}/{name}", os.O_WRONLY), lines.encode())
+        os._exit(0)
+    _call("unshare", _NEW_USERS)
+    os.close(writing)
+    if os.waitpid(child, 0)[1]:
+        raise OSError(errno.EPERM, "the user namespace has no map")
+
+
+def _list_bits(bits: int) -> list[int]:
+    return [number for number in range(bits.bit_length()) if bits >> number & 1]
+
+
+def _become(uid: int, gid: int, dropped: int, ambient: int, secure_bits: int) -> None:
+    for number in _list_bits(dropped):
+        _call("prctl", _DROP_BOUND, number)
+    _call("prctl", _KEEP_CAPS, 1)
+    if secure_bits:
+        _call("prctl", _SECURE_BITS, secure_bits | 16)
+    os.setresgid(gid, gid, gid)
+    os.setresuid(uid, uid, uid)
+    if uid:
+        low, high = ambient & 0xFFFFFFFF, ambient >> 32
+        sets = struct.pack("=6I", low, low, low, high, high, high)
+        _call("syscall", _CAPSET, struct.pack("=Ii", 0x20080522, 0), sets)
+        for number in _list_bits(ambient):
+            _call("prctl", _AMBIENT, _RAISE, number, 0, 0)
+
+
+# -- system calls --------------------------------------------------------------------------------
+
+
+def _read_groups() -> dict[str, list[str]]:
+    """Return systemd's groups of system calls, such as @system-service."""
+    reading, writing = os.pipe()
+    argv = ["/usr/bin/systemd-analyze", "syscall-filter", "--no-pager", "--quiet"]
+    child = os.posix_spawn(argv[0], argv, {}, file_actions=[(os.POSIX_SPAWN_DUP2, writing, 1)])
+    os.close(writing)
+    groups: dict[str, list[str]] = {}
+    members: list[str] = []
+    with os.fdopen(reading) as lines:
+        for line in lines:
+            if line.startswith("@"):
+                members = groups[line.strip()] = []
+            elif line.startswith(" ") and "#" not in line:
+                members += line.split()
+    if os.waitpid(child, 0)[1] or "@default" not in groups:
+        raise OSError(errno.EIO, "systemd-analyze does not list the groups of system calls")
+    return groups
+
+
+def _name_action(error: str) -> int:
+    if error in {"", "kill"}:
+        return _KILL
+    return _FAIL | int(error if error.isdecimal() else getattr(errno, error))
+
+
+def _choose_calls(values: list[str], error: str) -> tuple[int, dict[str, int]]:
+    """Return SystemCallFilter= as the usual action, and the actions for single calls."""
+    groups = _read_groups()
+
+    def expand(name: str) -> list[str]:
+        return (
+            [one for it in groups.get(name, ()) for one in expand(it)] if name[0] == "@" else [name]
+        )
+
+    allows = not values[0].startswith("~")
+    actions = dict.fromkeys(expand("@default") * allows, _ALLOW)
+    for value in values:
+        for name, _, own in (word.partition(":") for word in value.lstrip("~").split()):
+            action = _name_action(own or error) if value.startswith("~") else _ALLOW
+            actions |= dict.fromkeys(expand(name), action)
+    if not allows:
+        return _ALLOW, actions
+    # A call that is newer than systemd's list must look like one that the kernel lacks.
+    return _FAIL | errno.ENOSYS, dict.fromkeys(expand("@known"), _name_action(error)) | actions
+
+
+class _Filter:
+    """A filter of libseccomp, which kills a process that makes a call of another architecture."""
+
+    def __init__(self, usual: int) -> None:
+        self._library = ctypes.CDLL("libseccomp.so.2")
+        self._library.seccomp_init.restype = ctypes.c_void_p
+        self._filter = ctypes.c_void_p(self._library.seccomp_init(ctypes.c_uint(usual)))
+        self._usual = usual
+        self._library.seccomp_attr_set(self._filter, _SETS_NO_NEW_PRIVILEGES, 0)
+
+    def add(self, name: str, action: int, tests: list[list[int]]) -> None:
+        number = self._library.seccomp_syscall_resolve_name(name.encode())
+        packed = b"".join(struct.pack("=IIQQ", at, _MASKED_EQUAL, *rest) for at, *rest in tests)
+        if number >= 0 and action != self._usual:
+            add = self._library.seccomp_rule_add_array
+            if failed := add(self._filter, ctypes.c_uint(action), number, len(tests), packed):
+                raise OSError(-failed, os.strerror(-failed), name)
+
+    def load(self) -> None:
+        if failed := self._library.seccomp_load(self._filter):
+            raise OSError(-failed, os.strerror(-failed), "the filter of system calls")
+
+
+def _make_filters(given: str) -> list[_Filter]:
+    spec = json.loads(given)
+    filters = []
+    if "rules" in spec or "native" in spec:
+        filters.append(_Filter(_ALLOW))
+        for name, error, tests in spec.get("rules", ()):
+            filters[-1].add(name, _FAIL | error, tests)
+    if "calls" in spec:
+        usual, actions = _choose_calls(spec["calls"], spec.get("error", ""))
+        filters.append(_Filter(usual))
+        for name, action in actions.items():
+            filters[-1].add(name, action, [])
+    return filters
+
+
+def _confine(given: str) -> dict[str, str]:
+    """Enter the sandbox; return the command's environment."""
+    spec, filters = json.loads(given), _make_filters(given)
+    _call("unshare", spec.get("namespaces", 0))
+    if spec.get("namespaces", 0) & _NEW_NETWORK:
+        fcntl.ioctl(_call("socket", 2, 2 | os.O_CLOEXEC, 0), *_LOOPBACK_UP)
+    if "mounts" in spec:
+        _make_mounts(spec["mounts"])
+    uid, gid = spec["uid"], spec["gid"]
+    os.setgroups(spec["groups"])
+    if "private_users" in spec:
+        _enter_users(uid, gid)
+    _become(uid, gid, *(spec.get(key, 0) for key in ("dropped", "ambient", "secure_bits")))
+    os.chdir(spec["cwd"])
+    os.umask(spec["umask"])
+    signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
+    signal.signal(signal.SIGPIPE, signal.SIG_IGN if spec["ignored"] else signal.SIG_DFL)
+    environment = dict(spec["environment"])
+    if "LISTEN_FDS" in environment:
+        environment["LISTEN_PID"] = str(os.getpid())
+    if spec["no_new_privileges"] or (filters and uid):
+        _call("prctl", _NO_NEW_PRIVILEGES, 1, 0, 0, 0)
+    for one in filters:
+        one.load()
+    return environment
+
+
+def main() -> int:
+    """Become the command; return a status only after a failure."""
+    status = NAMESPACE
+    try:
+        environment = _confine(os.environ["SANDBOX"])
+        status = EXEC
+        os.execve(sys.argv[1], sys.argv[2:], environment)
+    except OSError as error:
+        sys.stderr.write(f"{sys.argv[1]} cannot start in its sandbox: {error}\n")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())

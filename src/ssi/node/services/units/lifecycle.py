@@ -1,0 +1,352 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The life of a unit on one node: one status, and pure functions that change it by an event.
+
+Each phase asks for one action, which runner.py carries out and may repeat: a new ssid goes on
+from the saved status. The phases and results have systemd's names. Times are monotonic seconds.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+import re
+import signal
+from collections.abc import Iterator
+from dataclasses import replace
+
+from ssi.common.wire import Natural, Record
+from ssi.node.cluster.state.services import Active, Order, Verb
+from ssi.node.services.units.syntax import parse_span
+from ssi.node.services.units.unit import Command, Unit
+
+SUCCESS, SKIPPED, TIMEOUT = "success", "skipped", "timeout"
+
+_CLEAN_SIGNALS = {-signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE}
+_ABNORMAL = {"signal", TIMEOUT}
+_FAILURES = {"exit-code", "protocol", "resources", *_ABNORMAL}
+RESTARTS = {
+    "no": set[str](), "always": {SUCCESS, *_FAILURES}, "on-success": {SUCCESS},
+    "on-failure": _FAILURES, "on-abnormal": _ABNORMAL, "on-abort": {"signal"},
+    "on-watchdog": set[str](),
+}  # fmt: skip
+"""The results after which each value of Restart= starts the unit again."""
+
+
+class Phase(enum.StrEnum):
+    """systemd's SubState, with further phases for the cluster."""
+
+    DEAD = "dead"
+    FAILED = "failed"
+    WAITING = "waiting"
+    """For the unit's former node and former processes, and for earlier units."""
+    PREPARE = "prepare"
+    """Conditions, accounts, directories, sockets."""
+    CONDITION = "condition"
+    START_PRE = "start-pre"
+    START = "start"
+    FIND = "find-main"
+    START_POST = "start-post"
+    RUNNING = "running"
+    EXITED = "exited"
+    RELOAD = "reload"
+    STOP = "stop"
+    KILL = "stop-sigterm"
+    STOP_POST = "stop-post"
+    FINAL = "final-sigterm"
+    AUTO_RESTART = "auto-restart"
+
+
+COMMANDS = {
+    Phase.CONDITION: "ExecCondition", Phase.START_PRE: "ExecStartPre", Phase.START: "ExecStart",
+    Phase.START_POST: "ExecStartPost", Phase.RELOAD: "ExecReload", Phase.STOP: "ExecStop",
+    Phase.STOP_POST: "ExecStopPost",
+}  # fmt: skip
+
+_NEXT = {
+    Phase.WAITING: Phase.PREPARE, Phase.PREPARE: Phase.CONDITION, Phase.CONDITION: Phase.START_PRE,
+    Phase.START_PRE: Phase.START, Phase.START: Phase.FIND, Phase.FIND: Phase.START_POST,
+    Phase.START_POST: Phase.RUNNING, Phase.RELOAD: Phase.RUNNING, Phase.STOP: Phase.KILL,
+    Phase.KILL: Phase.STOP_POST, Phase.STOP_POST: Phase.FINAL, Phase.FINAL: Phase.DEAD,
+    Phase.AUTO_RESTART: Phase.PREPARE,
+}  # fmt: skip
+
+DOWN = {Phase.DEAD, Phase.FAILED}
+UP = {Phase.RUNNING, Phase.EXITED}
+_STOPPING = {Phase.STOP, Phase.KILL, Phase.STOP_POST, Phase.FINAL}
+
+
+class Status(Record):
+    """A unit's state on this node."""
+
+    phase: Phase = Phase.DEAD
+    index: Natural = 0
+    """The command of the phase."""
+    action: Natural = 0
+    """Counts the phases and commands: the launcher starts no number twice."""
+    deadline: float | None = None
+    serial: Natural = 0
+    wanted: bool = False
+    pending: bool = False
+    again: bool = False
+    """Whether a start follows the stop that is under way."""
+    ok: bool = True
+    """Whether the last start or reload has succeeded."""
+    result: str = SUCCESS
+    reason: str = ""
+    main: Natural = 0
+    control: Natural = 0
+    had_main: bool = False
+    code: int | None = None
+    """How the main process has ended: its exit status, or a negative signal."""
+    restarts: Natural = 0
+    starts: tuple[float, ...] = ()
+    text: str = ""
+    """The service's own STATUS=."""
+
+    @property
+    def is_wanted_up(self) -> bool:
+        """Whether the unit is neither down nor on its way there."""
+        return self.phase not in DOWN and self.phase not in _STOPPING
+
+    @property
+    def state(self) -> Active:
+        """systemd's ActiveState."""
+        if self.phase in DOWN:
+            return Active.FAILED if self.phase is Phase.FAILED else Active.INACTIVE
+        if self.phase in _STOPPING:
+            return Active.DEACTIVATING
+        if self.phase is Phase.RELOAD:
+            return Active.RELOADING
+        return Active.ACTIVE if self.phase in UP else Active.ACTIVATING
+
+
+def find_command(unit: Unit, status: Status) -> Command | None:
+    """Return the command that the present phase runs."""
+    commands = unit.commands(COMMANDS[status.phase]) if status.phase in COMMANDS else []
+    return commands[status.index] if status.index < len(commands) else None
+
+
+def describe_code(code: int | None) -> str:
+    """Return how a process has ended, in systemd's words."""
+    if code is None:
+        return "with an unknown status"
+    name = signal.Signals(-code).name[3:] if -code in set(signal.Signals) else -code
+    return f"code=killed, signal={name}" if code < 0 else f"code=exited, status={code}"
+
+
+def describe_end(status: Status) -> dict[str, str]:
+    """Return the variables that tell ExecStop= and ExecStopPost= how the service has ended."""
+    if status.code is None:
+        return {"SERVICE_RESULT": status.result}
+    how, what = re.findall(r"=(\w+)", describe_code(status.code))
+    return {"SERVICE_RESULT": status.result, "EXIT_CODE": how, "EXIT_STATUS": what}
+
+
+def list_news(unit: Unit, before: Status, now: Status) -> Iterator[tuple[str, bool]]:
+    """Yield the log's lines about a change, and whether each is an error."""
+    if now.reason and now.reason != before.reason:
+        yield now.reason, now.result != SKIPPED
+    if now.phase in UP and before.phase not in UP:
+        yield (
+            f"{'Reloaded' if before.phase is Phase.RELOAD else 'Started'} {unit.description}.",
+            False,
+        )
+    elif before.phase is Phase.FINAL and now.phase is not Phase.FINAL and before.result == SUCCESS:
+        yield "Deactivated successfully.", False
+    elif now.phase is Phase.FAILED and before.phase is not Phase.FAILED:
+        yield f"Failed with result '{now.result}'.", True
+    if now.restarts > before.restarts:
+        yield f"Scheduled restart job, restart counter is at {now.restarts}.", False
+
+
+def _fail(status: Status, result: str, reason: str) -> Status:
+    """The first failure of a run counts."""
+    return replace(status, result=result, reason=reason) if status.result == SUCCESS else status
+
+
+def _enter(unit: Unit, status: Status, phase: Phase, now: float, index: int = 0) -> Status:
+    status = replace(status, phase=phase, index=index, action=status.action + 1, deadline=None)
+    if phase is Phase.PREPARE:
+        return _begin(unit, status, now)
+    if phase is Phase.RUNNING:
+        return _settle(unit, status, now)
+    if phase is Phase.DEAD:
+        return _finish(unit, status, now)
+    if phase not in {*COMMANDS, Phase.FIND}:
+        return status
+    if not (unit.type == "forking" if phase is Phase.FIND else find_command(unit, status)):
+        return _enter(unit, status, _NEXT[phase], now)
+    timeout_s = unit.timeout("TimeoutStopSec" if phase in _STOPPING else "TimeoutStartSec")
+    return replace(status, deadline=now + timeout_s if timeout_s < math.inf else None)
+
+
+def _begin(unit: Unit, status: Status, now: float) -> Status:
+    span_s = parse_span(unit.one("StartLimitIntervalSec", unit.one("StartLimitInterval", "10s")))
+    starts = tuple(start for start in status.starts if now - start < span_s)
+    if 0 < unit.number("StartLimitBurst", "5") <= len(starts):
+        reason = "start request repeated too quickly; `systemctl reset-failed` allows another"
+        status = replace(status, result="start-limit-hit", reason=reason)
+        return replace(status, phase=Phase.FAILED, pending=False, ok=False)
+    return replace(
+        status, starts=(*starts, now)[-100:], result=SUCCESS, reason="", code=None, text="",
+        had_main=False,
+    )  # fmt: skip
+
+
+def _settle(unit: Unit, status: Status, now: float) -> Status:
+    """A start or a reload is over, or the main process has ended."""
+    is_good = status.result == SUCCESS
+    # A script may have started no daemon.
+    remains = is_good and (unit.remains or (unit.is_script and not status.had_main))
+    if status.main or remains:
+        phase = Phase.RUNNING if status.main else Phase.EXITED
+        limit_s = parse_span(unit.one("RuntimeMaxSec", "infinity"))
+        deadline = status.starts[-1] + limit_s if limit_s < math.inf else None
+        return replace(status, phase=phase, pending=False, deadline=deadline)
+    return _enter(unit, status, Phase.STOP, now)
+
+
+def _must_restart(unit: Unit, status: Status) -> bool:
+    if not status.wanted or status.code in unit.codes("RestartPreventExitStatus"):
+        return False
+    is_forced = status.code in unit.codes("RestartForceExitStatus")
+    return is_forced or status.result in RESTARTS[unit.choice("Restart", *RESTARTS)]
+
+
+def _finish(unit: Unit, status: Status, now: float) -> Status:
+    is_good = status.result in {SUCCESS, SKIPPED}
+    status = replace(status, main=0, control=0)
+    if status.again:
+        status = replace(status, again=False, result=SUCCESS, reason="", restarts=0)
+        return _enter(unit, status, Phase.WAITING, now)
+    status = replace(status, pending=False, ok=is_good if status.pending else status.ok)
+    if _must_restart(unit, status):
+        deadline = now + min(parse_span(unit.one("RestartSec", "100ms")), 1e9)
+        restarts = status.restarts + 1
+        return replace(status, phase=Phase.AUTO_RESTART, deadline=deadline, restarts=restarts)
+    is_inactive = is_good or status.result == "dependency"
+    return replace(status, phase=Phase.DEAD if is_inactive else Phase.FAILED)
+
+
+def _stop(unit: Unit, status: Status, now: float) -> Status:
+    if status.phase in DOWN or status.phase in _STOPPING:
+        return status
+    if status.phase in {Phase.WAITING, Phase.AUTO_RESTART}:
+        return _enter(unit, replace(status, result=SUCCESS, reason=""), Phase.DEAD, now)
+    has_started = status.phase in UP or status.phase is Phase.RELOAD
+    return _enter(unit, status, Phase.STOP if has_started else Phase.KILL, now)
+
+
+def on_order(unit: Unit, status: Status, now: float, order: Order) -> Status:
+    """The replicated state has this order for the node, not necessarily a new one."""
+    if order.verb is Verb.STOP:
+        return _stop(unit, replace(status, wanted=False, pending=False, again=False), now)
+    if status.wanted and status.serial == order.serial:
+        return status
+    status = replace(status, wanted=True, serial=order.serial, pending=True, ok=True)
+    if status.phase in DOWN:
+        return _enter(unit, replace(status, again=True), Phase.DEAD, now)
+    if order.verb is Verb.RESTART or status.phase in {*_STOPPING, Phase.AUTO_RESTART}:
+        return _stop(unit, replace(status, again=True), now)
+    return replace(status, pending=status.phase not in UP)
+
+
+def on_reload(unit: Unit, status: Status, now: float) -> Status:
+    """A user asks for a reload."""
+    if status.phase not in UP:
+        return status
+    return _enter(unit, replace(status, ok=True, reason=""), Phase.RELOAD, now)
+
+
+def on_reset(_: Unit, status: Status, _now: float) -> Status:
+    """A user has seen the failure."""
+    if status.phase is Phase.FAILED:
+        status = replace(status, phase=Phase.DEAD, result=SUCCESS, reason="")
+    return replace(status, starts=status.starts[-1:] * (status.phase not in DOWN), restarts=0)
+
+
+def on_done(
+    unit: Unit, status: Status, now: float, result: str = SUCCESS, reason: str = ""
+) -> Status:
+    """The phase's action is over, with one of systemd's results."""
+    phase = status.phase
+    if result == SUCCESS:
+        if phase in COMMANDS:
+            return _enter(unit, replace(status, control=0), phase, now, status.index + 1)
+        return _enter(unit, status, _NEXT[phase], now)
+    if phase is Phase.RELOAD:
+        return _enter(unit, replace(status, ok=False, reason=reason), Phase.RUNNING, now)
+    after = {Phase.WAITING: Phase.DEAD, Phase.PREPARE: Phase.FINAL}.get(phase, Phase.KILL)
+    return _enter(
+        unit, _fail(status, result, reason), _NEXT[phase] if phase in _STOPPING else after, now
+    )
+
+
+def on_timeout(unit: Unit, status: Status, now: float) -> Status:
+    """The deadline has passed."""
+    if status.phase is Phase.AUTO_RESTART:
+        return on_done(unit, status, now)
+    if status.phase in UP:
+        return _stop(unit, _fail(status, TIMEOUT, "the service has reached RuntimeMaxSec="), now)
+    return on_done(unit, status, now, TIMEOUT, f"the phase {status.phase} has timed out")
+
+
+def is_main(unit: Unit, status: Status) -> bool:
+    """Return whether the present command is the service's main process, and no step towards it."""
+    return status.phase is Phase.START and unit.type in {"simple", "notify"}
+
+
+def on_spawned(unit: Unit, status: Status, now: float, pid: int) -> Status:
+    """The phase's command runs."""
+    if not is_main(unit, status):
+        return replace(status, control=pid)
+    status = replace(status, main=status.main or pid, had_main=True)
+    return on_done(unit, status, now) if unit.type == "simple" else status
+
+
+def _name_result(code: int | None) -> str:
+    return "signal" if code is not None and code < 0 else "exit-code"
+
+
+def on_exited(unit: Unit, status: Status, now: float, code: int | None) -> Status:
+    """The phase's command has ended."""
+    command = find_command(unit, status)
+    assert command
+    status, good = replace(status, control=0), {0}
+    if status.phase is Phase.START:
+        status, good = replace(status, code=code), {0, *unit.codes("SuccessExitStatus")}
+    if code in good or "-" in command.flags:
+        return on_done(unit, status, now)
+    is_skipped = status.phase is Phase.CONDITION and code in range(1, 255)
+    reason = f"{COMMANDS[status.phase]}={command.words[0]} has ended ({describe_code(code)})"
+    return on_done(unit, status, now, SKIPPED if is_skipped else _name_result(code), reason)
+
+
+def on_main(unit: Unit, status: Status, now: float, pid: int) -> Status:
+    """Another process is the main process from now on; 0 if a forking service has none."""
+    status = replace(status, main=pid, had_main=status.had_main or bool(pid), code=None)
+    return on_done(unit, status, now) if status.phase is Phase.FIND else status
+
+
+def on_main_ended(unit: Unit, status: Status, now: float, code: int | None) -> Status:
+    """The main process has ended, and has no successor."""
+    status = replace(status, main=0, code=code)
+    is_ignored = unit.type != "forking" and "-" in unit.commands("ExecStart")[0].flags
+    is_clean = code in {0, *_CLEAN_SIGNALS, *unit.codes("SuccessExitStatus")} or is_ignored
+    if not is_clean and not (code is None and status.phase in _STOPPING):
+        reason = f"the main process has ended ({describe_code(code)})"
+        status = _fail(status, _name_result(code), reason)
+    if status.phase is Phase.START:
+        return on_done(unit, status, now, "protocol", "the service has ended before READY=1")
+    return _enter(unit, status, Phase.RUNNING, now) if status.phase in UP else status
+
+
+def on_notice(unit: Unit, status: Status, now: float, key: str, value: str) -> Status:
+    """The service has sent a line of sd_notify(3)."""
+    if key == "STATUS":
+        return replace(status, text=value[:200])
+    if key == "EXTEND_TIMEOUT_USEC" and value.isdecimal() and status.deadline is not None:
+        return replace(status, deadline=max(status.deadline, now + int(value[:15]) / 1e6))
+    if (key, value, unit.type) == ("READY", "1", "notify") and status.phase is Phase.START:
+        return on_done(unit, status, now)
+    return status

@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Gives orders for units to the cluster, and lists the enabled units in the replicated state."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.services import MAX_UNITS, Give, Links, SetEnabled, Verb
+from ssi.node.cluster.state.state import State
+from ssi.node.process.supervision import PATH, Supervisor
+from ssi.node.services.units import plan
+from ssi.node.services.units.catalog import Catalog, is_run
+from ssi.node.services.units.checks import find_fault
+from ssi.node.services.units.commands import Commands
+from ssi.node.services.units.unit import Unit
+from ssi.node.userland.inside import in_userland
+from ssi.node.userland.launcher import Program
+
+COMMIT_S = 60.0
+"""An order outlasts the recovery from a node's death."""
+
+GENERATORS = ("/usr/lib/systemd/system-generators", "/etc/systemd/system-generators")
+
+# The link changes at once: another node may be reading the units.
+GENERATE = """\
+cd /run/systemd && new=$(mktemp -d "$PWD/generator.XXXXXX") && chmod 755 "$new" || exit
+for program; do timeout 60 "$program" "$new" "$new" "$new"; done
+old=$(readlink generator)
+ln -s "$new" "$new.link" && mv -T "$new.link" generator && rm -rf -- "$old"
+"""
+
+
+class NoUnit(SsiError):
+    """A unit is missing; the status is systemctl's."""
+
+    exit_status = 5
+
+
+def check_usable(unit: Unit) -> None:
+    """Raise SsiError if a unit cannot start."""
+    if unit.is_masked:
+        raise SsiError(f"Unit {unit.name} is masked.")
+    if not unit.paths:
+        raise NoUnit(f"Unit {unit.name} not found.")
+    if not is_run(unit.name):
+        reason = "is a template" if "@." in unit.name else "does not run in a cluster"
+        raise SsiError(f"Unit {unit.name} {reason}.")
+    if fault := find_fault(unit):
+        raise SsiError(f"Unit {unit.name} has a bad unit file setting: {fault}.")
+
+
+def _pull(names: Collection[str], *, is_manual: bool) -> dict[str, Links]:
+    catalog = Catalog()
+    for unit in map(catalog.load, names):
+        check_usable(unit)
+        if is_manual and unit.flag("RefuseManualStart"):
+            raise SsiError(f"Unit {unit.name} may be started by a dependency only.")
+        for name in catalog.list_related(unit, "Requires", "BindsTo"):
+            check_usable(catalog.load(name))
+    return {name: catalog.find_links(unit) for name, unit in catalog.pull(names).items()}
+
+
+async def give(
+    cluster: Cluster, verb: Verb, names: Collection[str], *, is_manual: bool = True
+) -> None:
+    """Give an order for units, and for those that depend on them or that they pull in.
+
+    Returns when all nodes know the order; raises SsiError.
+    """
+    links = (
+        {} if verb is Verb.STOP else await in_userland(lambda: _pull(names, is_manual=is_manual))
+    )
+    state = cluster.state
+    followers = () if verb is Verb.START else plan.list_followers(state, names)
+    if len({*state.services.links, *links}) > MAX_UNITS:
+        raise SsiError(f"the cluster would have more than {MAX_UNITS} units")
+    verbs = dict.fromkeys(links, Verb.START) | dict.fromkeys([*names, *followers], verb)
+    await cluster.commit(Give(verbs, links, state.init.level), timeout_s=COMMIT_S)
+
+
+def is_done(state: State, name: str) -> bool:
+    """Return whether all nodes have carried out the last order for a unit."""
+    leaving = (
+        one for one in state.services.list_reports(state.view, name)
+        if one.holds and plan.find_order(state, name, one.node).verb is Verb.STOP
+    )  # fmt: skip
+    return not any(leaving) and not any(
+        plan.is_starting(state, name, n) for n in state.view.members
+    )
+
+
+def _list_generators() -> list[str]:
+    """systemd's own generators do the ramdisk's work."""
+    found = {path.name: path for top in GENERATORS for path in Path(top).glob("*")}
+    own = (path for name, path in sorted(found.items()) if not name.startswith("systemd-"))
+    return [os.fspath(path) for path in own if path.is_file() and os.access(path, os.X_OK)]
+
+
+async def generate(supervisor: Supervisor) -> None:
+    """Run the packages' generators, which make units and links, as PostgreSQL's does."""
+    if programs := await in_userland(_list_generators):
+        commands, key = Commands(supervisor), f"generator.{secrets.token_hex(8)}"
+        program = Program(["sh", "-c", GENERATE, "sh", *programs], {"PATH": PATH})
+        try:
+            await asyncio.shield(commands.run_helper(key, Unit("generator.service"), program))
+        finally:
+            commands.close()
+            supervisor.launcher.forget(key)
+
+
+def _scan(before: Collection[str]) -> tuple[Mapping[str, str], Mapping[str, Links], set[str]]:
+    catalog = Catalog()
+    enabled = dict(list(catalog.find_enabled().items())[: MAX_UNITS * 3 // 4])
+    links = {name: catalog.find_links(catalog.load(name)) for name in enabled}
+    gone = {name for name in before if not catalog.load(name).paths}
+    return enabled, links, gone
+
+
+async def propose_enabled(cluster: Cluster, supervisor: Supervisor, *, strict: bool) -> None:
+    """Start the units that have been enabled, and stop those that are gone; raises SsiError.
+
+    With `strict`, the units that have been disabled stop too, and the change overrides an order.
+    """
+    services = cluster.state.services
+    try:
+        await generate(supervisor)
+        enabled, links, gone = await in_userland(lambda: _scan(services.links))
+    except OSError as error:
+        raise SsiError(f"{error.filename}: {error.strerror}") from error
+    before = cluster.state.services.enabled
+    if strict:
+        gone |= before.keys() - enabled.keys()
+        orders = cluster.state.services.orders
+        gone |= {
+            one
+            for one in enabled.keys() - before.keys() & orders.keys()
+            if orders[one].verb is Verb.STOP
+        }
+    else:
+        enabled = {**{name: before[name] for name in before.keys() - gone}, **enabled}
+    await cluster.commit(SetEnabled(enabled, links, tuple(sorted(gone))), timeout_s=COMMIT_S)

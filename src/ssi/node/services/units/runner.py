@@ -1,0 +1,472 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Carries out the life cycle of one unit on this node, and saves its status for the next ssid."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import logging
+import math
+import os
+import secrets
+import signal
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from pathlib import Path
+from typing import Any, Concatenate, ParamSpec
+
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
+from ssi.common.wire import Record
+from ssi.node.base.marks import Mark, mark_process, number_lineage, read_inherited
+from ssi.node.base.processes import find_start, is_ending
+from ssi.node.base.smallfiles import replace_file
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.state.services import Report
+from ssi.node.process.lineages import Choice
+from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.services.units import execution, journal, lifecycle, plan, sockets
+from ssi.node.services.units.catalog import Catalog
+from ssi.node.services.units.checks import find_fault
+from ssi.node.services.units.commands import PREFIX, Commands, Sockets
+from ssi.node.services.units.conditions import find_unmet
+from ssi.node.services.units.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase, Status
+from ssi.node.services.units.syntax import parse_signal
+from ssi.node.services.units.unit import Unit
+from ssi.node.userland.inside import in_userland
+from ssi.node.userland.launcher import Program
+
+logger = logging.getLogger(__name__)
+
+P = ParamSpec("P")
+
+SAVED = Path("/run/ssi/units")
+NOTIFY = "/run/ssi/notify"
+"""The socket for sd_notify(3), as the userland names it."""
+
+STRAYS_S = 30.0
+PID_FILE_S = 0.05
+
+
+class Run(Record):
+    """All that ssid knows of a unit on this node. Times are Unix times."""
+
+    unit: Unit
+    """The unit as it was at its start, or at the last `daemon-reload`."""
+    status: Status = Status()
+    main: Process = Process()
+    sockets: tuple[str, ...] = ()
+    """The socket units whose descriptors a service gets."""
+    invocation: str = ""
+    since: float = 0.0
+    """When the unit's ActiveState changed last."""
+    began: float = 0.0
+    ended: float = 0.0
+    due: float | None = None
+    elapsed: float = 0.0
+    """When a timer elapses next, and when it did last."""
+    parent: str = ""
+    """The socket unit that has started this instance for one connection."""
+
+
+def lineage_of(name: str) -> int:
+    """Return the number of the lineage of a unit's processes."""
+    return number_lineage("unit", name)
+
+
+class Runner:
+    """A unit on this node."""
+
+    def __init__(
+        self, run: Run, cluster: Cluster, supervisor: Supervisor, changes: Changes,
+        list_sockets: Callable[[Run], Sockets],
+    ) -> None:  # fmt: skip
+        self.run = run
+        self.name = run.unit.name
+        self.fds: list[int] = []
+        """A socket unit's sockets, or an instance's connection."""
+        self._cluster = cluster
+        self._supervisor = supervisor
+        self._changes = changes
+        self._list_sockets = list_sockets
+        self._commands = Commands(supervisor)
+        self._lineage = lineage_of(self.name)
+        self._prefix = f"{PREFIX}{self._lineage:x}."
+        self._lines: list[tuple[str, bool]] = []
+
+    @property
+    def status(self) -> Status:
+        """The unit's status."""
+        return self.run.status
+
+    @property
+    def path(self) -> Path:
+        """The file of the saved run."""
+        return SAVED / f"{self._lineage:x}"
+
+    @property
+    def report(self) -> Report:
+        """What the other nodes are to know."""
+        now, node = self.status, self._cluster
+        return Report(
+            self.name, node.node, node.boot, now.state, now.serial, now.wanted, now.pending, now.ok
+        )
+
+    @property
+    def choice(self) -> Choice:
+        """The unit's processes on all nodes, without those that other living nodes have started."""
+        others = self._cluster.state.view.alive - {self._cluster.node}
+        return Choice(self._lineage, spared=tuple(sorted(others)))
+
+    @property
+    def _mark(self) -> Mark:
+        sessions = self.run.unit.kill_mode in {"process", "none"}
+        return Mark(self._lineage, self._cluster.node, service=True, sessions=sessions)
+
+    def update(self, **fields: Any) -> None:  # noqa: ANN401
+        """Change and save the run."""
+        run = dataclasses.replace(self.run, **fields)
+        if run != self.run:
+            self.run = run
+            replace_file(self.path, wire.encode(run))
+            self._changes.notify()
+
+    def apply(
+        self, event: Callable[Concatenate[Unit, Status, float, P], Status], *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None:  # fmt: skip
+        """Change the status by an event of lifecycle.py."""
+        before = self.status
+        now = event(self.run.unit, before, time.monotonic(), *args, **kwargs)
+        fields: dict[str, object] = {"status": now}
+        if now.state is not before.state:
+            fields["since"] = time.time()
+        if now.starts[-1:] != before.starts[-1:] and now.starts:
+            fields |= {"invocation": secrets.token_hex(16), "began": time.time()}
+        if now.phase in DOWN and before.phase not in DOWN:
+            fields["ended"] = time.time()
+        self._lines += lifecycle.list_news(self.run.unit, before, now)
+        self.update(**fields)
+
+    async def follow(self) -> None:
+        """Do what the status asks for, until cancelled; the unit's processes survive that."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.repeat(lambda: self.status.action, self._act))
+            group.create_task(self.repeat(lambda: self.status.main, self._watch_main))
+            group.create_task(self.repeat(lambda: self.status.deadline, self._wait_deadline))
+            group.create_task(self._write_journal())
+
+    async def repeat(
+        self, read: Callable[[], object], work: Callable[[], Coroutine[Any, Any, None]]
+    ) -> None:
+        """Begin `work` anew whenever a value changes."""
+        while True:
+            value = read()
+
+            async def unless_changed(value: object = value) -> None:
+                if read() == value:
+                    await work()
+
+            async with asyncio.TaskGroup() as group:
+                task = group.create_task(unless_changed())
+                await self._changes.wait_for(lambda value=value: read() != value)  # type: ignore[misc]
+                task.cancel()
+
+    async def _write_journal(self) -> None:
+        while True:
+            await self._changes.wait_for(lambda: bool(self._lines))
+            lines, self._lines = self._lines, []
+            for text, is_error in lines:
+                logger.log(
+                    logging.WARNING if is_error else logging.DEBUG, "%s: %s", self.name, text
+                )
+            await in_userland(lambda lines=lines: journal.write(self.name, lines))  # type: ignore[misc]
+
+    async def _wait_deadline(self) -> None:
+        if (deadline := self.status.deadline) is not None:
+            await asyncio.sleep(deadline - time.monotonic())
+            if self.status.deadline == deadline:
+                self.apply(lifecycle.on_timeout)
+
+    # -- the phases' actions -----------------------------------------------------------------------
+
+    async def _act(self) -> None:
+        phase, action = self.status.phase, self.status.action
+        self._forget_jobs()
+        actions: dict[Phase, Callable[[], Awaitable[tuple[str, str] | None]]] = {
+            Phase.WAITING: self._wait_turn, Phase.PREPARE: self._prepare,
+            Phase.FIND: self._find_main, Phase.KILL: self._kill, Phase.FINAL: self._clean,
+            **dict.fromkeys(lifecycle.COMMANDS, self._run_command),
+        }  # fmt: skip
+        if phase not in actions:
+            self._commands.close()
+            return
+        try:
+            outcome = await actions[phase]()
+        except (OSError, SsiError, ValueError) as error:
+            outcome = "resources", str(error)
+        if outcome and self.status.action == action:
+            self.apply(lifecycle.on_done, *outcome)
+
+    def _forget_jobs(self) -> None:
+        launcher = self._supervisor.launcher
+        used = {f"{self._prefix}{self.status.action}", self.status.main and self.run.main.key}
+        for key in launcher.keys - used:
+            if key.startswith(self._prefix):
+                launcher.forget(key)
+
+    async def reread(self) -> str:
+        """Read the unit's files again; return why the unit cannot start, or ""."""
+
+        def load() -> tuple[Unit, list[str]]:
+            catalog = Catalog()
+            unit = catalog.load(self.name)
+            return unit, catalog.list_sockets(unit)
+
+        unit, its = await in_userland(load)
+        if not unit.paths or unit.name != self.name:
+            return "the unit is masked" if unit.is_masked else "the unit is not found"
+        fault = find_fault(unit)
+        # A running command's place in its list must keep its meaning.
+        is_at_rest = self.status.phase not in lifecycle.COMMANDS
+        if not fault and is_at_rest and (not self.status.main or unit.all("ExecStart")):
+            self.update(unit=unit, sockets=tuple(its))
+        return fault
+
+    async def _wait_turn(self) -> tuple[str, str]:
+        if fault := await self.reread():
+            return "bad-setting", fault
+        cluster, name = self._cluster, self.name
+
+        def is_turn() -> bool:
+            state = cluster.known
+            is_held = state and plan.find_report(state, name, cluster.node) == self.report
+            if not (state and is_held):
+                return False
+            return plan.is_free(state, name) and not plan.must_wait_to_start(
+                state, name, cluster.node
+            )
+
+        if self.run.parent:
+            return SUCCESS, ""
+        await self._changes.wait_for(is_turn)
+        if need := plan.find_failed_need(cluster.state, name, cluster.node):
+            return "dependency", f"{need}, which the unit needs, has failed"
+        if self.run.unit.kind == "service" and plan.runs_once(cluster.state, name):
+            # A process on another node may have outlived the node that started it.
+            strays = dataclasses.replace(self.choice, spared=(*self.choice.spared, cluster.node))
+            lineages = self._supervisor.lineages
+            await lineages.end(lineages.everywhere(strays), name, timeout_s=STRAYS_S)
+        return SUCCESS, ""
+
+    async def _prepare(self) -> tuple[str, str]:
+        unit = self.run.unit
+        for kind, result in ("Condition", SKIPPED), ("Assert", "assert"):
+            if any(key.startswith(f"Unit.{kind}") for key in unit.settings) and (
+                unmet := await in_userland(lambda kind=kind: find_unmet(unit, kind))  # type: ignore[misc]
+            ):
+                return result, unmet
+        if unit.flag("DynamicUser"):
+            user = execution.name_user(unit)
+            argv = ["sh", "-c", execution.ADD_ACCOUNT, "sh", user, unit.one("Group", user)]
+            key = f"{self._prefix}{self.status.action}"
+            await self._commands.run_helper(key, unit, Program(argv, {"PATH": PATH}))
+        if unit.kind in {"service", "socket"}:
+            await in_userland(lambda: execution.make_directories(unit))
+        if unit.kind == "socket" and not self.fds:
+            self.fds = await in_userland(lambda: sockets.open_sockets(unit))
+            for index, fd in enumerate(self.fds):
+                self._supervisor.launcher.keep(f"{self._prefix}{index}", fd)
+        return SUCCESS, ""
+
+    def take_sockets(self) -> None:
+        """Take over the sockets that the launcher has kept for this unit."""
+        kept = self._supervisor.launcher.kept
+        while (key := f"{self._prefix}{len(self.fds)}") in kept:
+            self.fds.append(kept.pop(key))
+
+    async def _run_command(self) -> None:
+        unit, status = self.run.unit, self.status
+        command = lifecycle.find_command(unit, status)
+        assert command
+        variables = {"INVOCATION_ID": self.run.invocation, "SSI_NODE": str(self._cluster.node)}
+        if status.main:
+            variables["MAINPID"] = str(status.main)
+        if unit.type == "notify" or unit.one("NotifyAccess", "none") != "none":
+            variables["NOTIFY_SOCKET"] = NOTIFY
+        if status.phase in {Phase.STOP, Phase.STOP_POST}:
+            variables |= lifecycle.describe_end(status)
+        own = (
+            [("connection", fd) for fd in self.fds]
+            if self.run.parent
+            else self._list_sockets(self.run)
+        )
+        key, given = f"{self._prefix}{status.action}", own if status.phase is Phase.START else None
+        try:
+            process = await self._commands.start(key, unit, command, self._mark, variables, given)
+        except FileNotFoundError:
+            if "-" not in command.flags or lifecycle.is_main(unit, status):
+                raise
+            self.apply(lifecycle.on_exited, 0)
+            return
+        if self.status.action != status.action:
+            return
+        is_main = lifecycle.is_main(unit, status)
+        if is_main and not status.main:
+            self._note_main(process)
+        self.apply(lifecycle.on_spawned, process.pid)
+        if not is_main:
+            code = await self._supervisor.wait(process)
+            if self.status.action == status.action:
+                self.apply(lifecycle.on_exited, code)
+
+    def _list_jobs(self) -> list[Process]:
+        launcher = self._supervisor.launcher
+        jobs = (
+            (key, launcher.pid_of(key)) for key in launcher.keys if key.startswith(self._prefix)
+        )
+        return [Process(pid, find_start(pid), key) for key, pid in jobs if pid]
+
+    async def _kill(self) -> tuple[str, str]:
+        unit, supervisor = self.run.unit, self._supervisor
+        number, timeout_s = (
+            parse_signal(unit.one("KillSignal", "TERM")),
+            unit.timeout("TimeoutStopSec"),
+        )
+        if not unit.flag("SendSIGKILL", default=True):
+            timeout_s = math.inf  # the unit stays held: its data allows no second process
+        if unit.kill_mode == "none" or unit.kind in {"timer", "target"}:
+            return SUCCESS, ""
+        began_s = time.monotonic()
+        if unit.kill_mode != "control-group":
+            limit_s = timeout_s if timeout_s < math.inf else None
+            for process in (*self._list_jobs(), self.run.main):
+                await supervisor.stop(process, number, timeout_s=limit_s, group=False)
+        if unit.kill_mode != "process":
+            await self._end_all(number if unit.kill_mode != "mixed" else signal.SIGKILL, timeout_s)
+        is_late = time.monotonic() - began_s >= timeout_s
+        await self._changes.wait_within(1, lambda: not self.status.main)
+        return (lifecycle.TIMEOUT, "the processes had to be killed") if is_late else (SUCCESS, "")
+
+    async def _end_all(self, number: int, timeout_s: float) -> None:
+        lineages = self._supervisor.lineages
+        choices = lineages.everywhere(self.choice)
+        await lineages.end(choices, self.name, timeout_s=timeout_s, number=number)
+
+    def _close_sockets(self) -> None:
+        for index, fd in enumerate(self.fds):
+            self._supervisor.launcher.drop(f"{self._prefix}{index}")
+            os.close(fd)
+        self.fds = []
+
+    def close(self) -> None:
+        """Forget a unit that is down."""
+        self._close_sockets()
+        self._commands.close()
+        self._forget_jobs()
+        self.path.unlink(missing_ok=True)
+
+    async def _clean(self) -> tuple[str, str]:
+        unit = self.run.unit
+        if unit.all("ExecStopPost") and unit.kill_mode not in {"process", "none"}:
+            await self._end_all(signal.SIGKILL, 0)
+        self._close_sockets()
+        if unit.kind in {"service", "socket"} and self.status.result != SKIPPED:
+            restarts = self.status.wanted
+
+            def remove() -> None:
+                execution.remove_directories(unit, restarts=restarts)
+                sockets.remove_files(unit)
+
+            await in_userland(remove)
+            await self._supervisor.sync()
+        return SUCCESS, ""
+
+    # -- the main process --------------------------------------------------------------------------
+
+    def owns(self, pid: int) -> bool:
+        """Return whether a living process has the unit's mark."""
+        with contextlib.suppress(OSError):
+            mark = read_inherited(pid) if pid else None
+            return bool(mark and mark.lineage == self._lineage and not is_ending(pid))
+        return False
+
+    def _note_main(self, process: Process) -> None:
+        if self._mark.sessions:
+            with contextlib.suppress(OSError):
+                mark_process(process.pid, dataclasses.replace(self._mark, main=process.pid))
+        self.update(main=process)
+
+    def set_main(self, pid: int) -> None:
+        """Follow another of the unit's processes as the main process."""
+        if pid != self.status.main or self.status.phase is Phase.FIND:
+            self._note_main(Process(pid, find_start(pid)) if pid else Process())
+            self.apply(lifecycle.on_main, pid)
+
+    async def _find_heir(self) -> int:
+        """Return the process that PIDFile= names, or that a forking service has left; or 0."""
+        unit = self.run.unit
+        if unit.one("PIDFile"):
+            pid = await in_userland(lambda: execution.read_pid_file(unit))
+            return pid if self.owns(pid) else 0
+        return await self._find_any() if unit.type == "forking" else 0
+
+    async def _find_any(self) -> int:
+        return (
+            await self._supervisor.find_daemon(dataclasses.replace(self.choice, sessions=True)) or 0
+        )
+
+    async def _find_main(self) -> tuple[str, str] | None:
+        action = self.status.action
+        # A daemon may write its PID file after its parent has exited.
+        while not (pid := await self._find_heir()) and self.run.unit.one("PIDFile"):
+            if not await self._find_any():
+                return "protocol", f"{self.run.unit.one('PIDFile')} names no process of the service"
+            await asyncio.sleep(PID_FILE_S)
+        pid = pid or await self._find_any()
+        if self.status.action == action:
+            self.set_main(pid)
+        return None
+
+    async def _watch_main(self) -> None:
+        process, unit = self.run.main, self.run.unit
+        if not self.status.main:
+            return
+        code = await self._supervisor.wait(process)
+        # The workers of a daemon that has crashed do not succeed it.
+        may_go_on = unit.one("PIDFile") or code in {0, None}
+        heir = await self._find_heir() if may_go_on and self.status.is_wanted_up else 0
+        if self.status.main == process.pid and heir:
+            self.set_main(heir)
+        elif self.status.main == process.pid:
+            self.apply(lifecycle.on_main_ended, code)
+
+    def take_notice(self, pid: int, text: str) -> None:
+        """Take a message of sd_notify(3), if its sender may speak for this unit."""
+        status, access = self.status, self.run.unit.one("NotifyAccess", "main")
+        is_own = pid == status.main or (access in {"exec", "all"} and pid == status.control)
+        if status.phase in DOWN or not pid or not (is_own or (access == "all" and self.owns(pid))):
+            return
+        values = dict(line.split("=", 1) for line in text.split("\n") if "=" in line)
+        main = values.pop("MAINPID", "")[:9]
+        if main.isdecimal() and self.run.unit.all("ExecStart") and self.owns(int(main)):
+            self.set_main(int(main))
+        for key, value in values.items():
+            self.apply(lifecycle.on_notice, key, value)
+
+    async def reload(self, *, waits: bool) -> None:
+        """Reload the unit once its start or last reload is over; raises SsiError."""
+        if not waits and self.status.phase not in UP:
+            return  # the caller may be a command of this start
+        await self._changes.wait_for(lambda: self.status.phase in {*UP, *DOWN, Phase.AUTO_RESTART})
+        if self.status.phase not in UP:
+            raise SsiError(f"{self.name} is not active, cannot reload.")
+        unit = self.run.unit
+        if unit.one("Type") == "notify-reload":
+            self._supervisor.signal(self.run.main, parse_signal(unit.one("ReloadSignal", "HUP")))
+        self.apply(lifecycle.on_reload)
+        await self._changes.wait_for(lambda: not waits or self.status.phase is not Phase.RELOAD)
+        if not self.status.ok:
+            raise SsiError(f"Job for {self.name} failed: {self.status.reason}.")

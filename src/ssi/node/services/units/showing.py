@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Units as `systemctl status`, `show`, `list-units` and `list-timers` print them."""
+
+from __future__ import annotations
+
+import datetime as dt
+import time
+from collections.abc import Iterator, Mapping, Sequence
+
+from ssi.common.nodes import fold_nodes
+from ssi.common.textfile import make_printable
+from ssi.common.wire import Value
+from ssi.node.cluster.state.services import Active
+from ssi.node.services.units import lifecycle, sockets
+from ssi.node.services.units.catalog import is_reached
+from ssi.node.services.units.checks import find_fault, list_ignored
+from ssi.node.services.units.lifecycle import Phase
+from ssi.node.services.units.manager import Shown
+from ssi.node.services.units.runner import Run
+from ssi.node.services.units.unit import Unit
+
+_WORST_FIRST = (
+    Active.FAILED, Active.DEACTIVATING, Active.ACTIVATING, Active.RELOADING, Active.ACTIVE,
+    Active.INACTIVE,
+)  # fmt: skip
+_AT_REST = {"timer": "waiting", "socket": "listening", "target": "active"}
+_DOTS = {Active.FAILED: "×", Active.INACTIVE: "○"}  # noqa: RUF001 - as systemd has them
+
+
+def format_time(moment: float | None, zone: dt.tzinfo) -> str:
+    """Return a Unix time as systemd prints it; "" for none."""
+    return f"{dt.datetime.fromtimestamp(moment, zone):%a %Y-%m-%d %H:%M:%S %Z}" if moment else ""
+
+
+def format_span(seconds: float) -> str:
+    """Return the two largest parts of a time span."""
+    left, parts = int(abs(seconds)), []
+    for name, size in ("d", 86400), ("h", 3600), ("min", 60), ("s", 1):
+        count, left = divmod(left, size)
+        parts += [f"{count}{name}"] * bool(count)
+    return " ".join(parts[:2]) or "0s"
+
+
+def format_table(rows: Sequence[Sequence[str]]) -> str:
+    """Return rows in columns."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    return "".join(" ".join(map(str.ljust, row, widths)).rstrip() + "\n" for row in rows)
+
+
+class Picture(Value):
+    """A unit's files, and its runs on the nodes. The run in the worst state speaks for the unit."""
+
+    unit: Unit
+    nodes: Mapping[int, Shown]
+    file_state: str
+    zone: dt.tzinfo
+
+    @property
+    def run(self) -> Run:
+        """The run that speaks for the unit."""
+        runs = [shown.run for _, shown in sorted(self.nodes.items())] or [Run(self.unit)]
+        return min(runs, key=lambda run: _WORST_FIRST.index(run.status.state))
+
+    @property
+    def state(self) -> Active:
+        """systemd's ActiveState."""
+        return Active.ACTIVE if is_reached(self.unit.name) else self.run.status.state
+
+    @property
+    def sub_state(self) -> str:
+        """systemd's SubState."""
+        phase = self.run.status.phase
+        is_at_rest = phase is Phase.EXITED or is_reached(self.unit.name)
+        return _AT_REST.get(self.unit.kind, phase) if is_at_rest else phase
+
+    @property
+    def load_state(self) -> str:
+        """systemd's LoadState."""
+        if not self.unit.paths and not is_reached(self.unit.name):
+            return "masked" if self.unit.is_masked else "not-found"
+        return "bad-setting" if find_fault(self.unit) else "loaded"
+
+    @property
+    def where(self) -> str:
+        """The nodes on which the unit is not inactive."""
+        nodes = [n for n, one in self.nodes.items() if one.run.status.state is not Active.INACTIVE]
+        return fold_nodes(nodes) if nodes else ""
+
+    def list_properties(self) -> dict[str, str]:
+        """Return the properties for `show`: the unit's settings as written, and its state."""
+        unit, run, status = self.unit, self.run, self.run.status
+        is_usable = self.load_state == "loaded"
+        since = format_time(run.since, self.zone)
+        return {
+            **{name.partition(".")[2]: " ".join(values) for name, values in unit.settings.items()},
+            "Id": unit.name, "Names": unit.name, "Description": unit.description,
+            "LoadState": self.load_state, "ActiveState": self.state, "SubState": self.sub_state,
+            "FragmentPath": "".join(unit.paths[:1]), "DropInPaths": " ".join(unit.paths[1:]),
+            "SourcePath": unit.one("SourcePath"), "UnitFileState": self.file_state,
+            "Type": unit.one("Type", "simple"), "Restart": unit.one("Restart", "no"),
+            "CanReload": "yes" if unit.can_reload else "no", "NeedDaemonReload": "no",
+            "Triggers": unit.triggered if is_usable else "", "MainPID": str(status.main),
+            "ExecMainPID": str(status.main), "ExecMainStatus": str(abs(status.code or 0)),
+            "ControlPID": str(status.control), "StatusText": status.text,
+            "Result": status.result.replace(lifecycle.SKIPPED, lifecycle.SUCCESS),
+            "NRestarts": str(status.restarts), "InvocationID": run.invocation,
+            "StateChangeTimestamp": since, "Nodes": self.where,
+            "ActiveEnterTimestamp": since if self.state is Active.ACTIVE else "",
+            "NextElapseUSecRealtime": format_time(run.due, self.zone),
+            "LastTriggerUSec": format_time(run.elapsed, self.zone),
+        }  # fmt: skip
+
+    def _list_facts(self) -> Iterator[tuple[str, str]]:
+        unit, run, status = self.unit, self.run, self.run.status
+        files = f" ({unit.paths[0]}; {self.file_state})" if unit.paths else ""
+        yield "Loaded", self.load_state + files
+        yield "Drop-In", ", ".join(unit.paths[1:])
+        detail = f"Result: {status.result}" if self.state is Active.FAILED else self.sub_state
+        ago = format_span(time.time() - run.since)
+        since = f" since {format_time(run.since, self.zone)}; {ago} ago"
+        yield "Active", f"{self.state} ({detail})" + since * bool(run.since)
+        yield "Nodes", self.where
+        yield "Reason", (unit.paths and find_fault(unit)) or status.reason
+        yield "Trigger", format_time(run.due, self.zone) * (self.state is Active.ACTIVE)
+        yield "Triggers", unit.triggered if self.load_state == "loaded" else ""
+        yield "Listen", ", ".join(address for _, address in sockets.list_addresses(unit))
+        yield "Main PID", str(status.main or "")
+        yield "Status", status.text and f'"{status.text}"'
+        yield "Ignored", " ".join(list_ignored(unit))
+        for node, shown in sorted(self.nodes.items()):
+            if len(self.nodes) > 1 and shown.run.status.state is not self.state:
+                yield f"node{node}", shown.run.status.state
+            for index, (pid, words) in enumerate(shown.processes):
+                yield f"node{node}" * (not index), f"{pid} {words}"
+
+    def describe(self) -> str:
+        """Return the head of `status`."""
+        facts = (f"{key + ':' * bool(key):>12} {text}" for key, text in self._list_facts() if text)
+        head = f"{_DOTS.get(self.state, '●')} {self.unit.name} - {self.unit.description}"
+        return "".join(f"{make_printable(line)}\n" for line in (head, *facts))

@@ -1,0 +1,219 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""systemctl and journalctl, typed on one node, act on units that run on another."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from support.clusters import Cluster, Result, answers, kill_daemon, wait_until
+
+SLEEP = "ExecStart=/bin/sleep infinity"
+AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
+
+
+def write_unit(cluster: Cluster, name: str, *lines: str) -> None:
+    """Write a unit or a drop-in; the lines begin in the section of its kind."""
+    section = name.partition(".d/")[0].rpartition(".")[2].capitalize()
+    text = "\n".join((f"[{section}]", *lines, "[Install]", "WantedBy=multi-user.target", ""))
+    script = 'mkdir -p "${0%/*}" && cat >"$0"'
+    cluster.run(2, "sh", "-c", script, f"/etc/systemd/system/{name}", given=text.encode())
+
+
+def control(cluster: Cluster, words: str, node: int = 2) -> Result:
+    return cluster.try_run(node, "systemctl", *words.split())
+
+
+def must(cluster: Cluster, words: str, node: int = 2) -> str:
+    return cluster.run(node, "systemctl", *words.split()).strip()
+
+
+def show(cluster: Cluster, name: str, key: str) -> str:
+    return must(cluster, f"show -P {key} {name}", 3)
+
+
+def read(cluster: Cluster, path: str) -> list[str]:
+    return cluster.try_run(3, "cat", path).out.split()
+
+
+def wait_logged(cluster: Cluster, name: str, text: str) -> None:
+    wait_until(lambda: text in cluster.run(3, "journalctl", "-u", name), f"{name} logs {text!r}")
+
+
+def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
+    write_unit(
+        trio, "one.service", "ExecStartPre=/bin/echo hello from %n", SLEEP,
+        "ExecReload=/bin/sh -c 'echo $MAINPID >/tmp/one.reloaded'", "CPUWeight=50",
+    )  # fmt: skip
+    assert control(trio, "is-active one") == Result(3, "inactive\n", "")
+    assert control(trio, "is-enabled one") == Result(1, "disabled\n", "")
+    must(trio, "enable --now one")
+    assert (must(trio, "is-active one", 3), must(trio, "is-enabled one", 3)) == (
+        "active",
+        "enabled",
+    )
+    first = show(trio, "one", "MainPID")
+    assert trio.run(3, "where_pid", first).strip() == show(trio, "one", "Nodes") == "1"
+    wait_logged(trio, "one", "node1 one: hello from one.service")
+    status = must(trio, "status one", 3)
+    for line in "active (running)", f"{first} /bin/sleep infinity", "Ignored: CPUWeight=", "hello":
+        assert line in status
+    assert "one.service" in must(trio, "list-units --type=service --state=running")
+    assert SLEEP in must(trio, "cat one")
+    must(trio, "reload one")
+    assert read(trio, "/tmp/one.reloaded") == [first]
+    must(trio, "restart one", 3)
+    second = show(trio, "one", "MainPID")
+    assert trio.run(1, "pgrep", "-xf", "/bin/sleep infinity").split() == [second] != [first]
+    must(trio, "disable --now one")
+    assert trio.try_run(1, "pgrep", "-xf", "/bin/sleep infinity").out == ""
+    assert control(trio, "status one").status == 3
+
+
+def test_the_exit_statuses_are_systemds(trio: Cluster) -> None:
+    write_unit(trio, "fails.service", "Type=oneshot", "ExecStart=/bin/sh -c 'exit 7'")
+    write_unit(trio, "wrong.service", SLEEP, "Restart=sometimes")
+    write_unit(trio, "closed.service", SLEEP, "IPAddressDeny=any")
+    for words, status, said in (
+        ("start missing", 5, "not found"), ("stop missing", 5, "not loaded"),
+        ("status missing", 4, "could not be found"), ("is-active missing", 4, ""),
+        ("start fails", 1, "status=7"), ("is-failed fails", 0, ""), ("reload fails", 3, "reload"),
+        ("start wrong", 1, "Restart=sometimes"), ("start closed", 1, "would drop rights"),
+        ("restart systemd-logind", 1, "does not run in a cluster"), ("isolate x", 1, "verb"),
+        ("reset-failed", 0, ""), ("is-failed fails", 1, ""), ("is-system-running", 0, ""),
+        ("mask missing", 0, ""), ("start missing", 1, "masked"),
+    ):  # fmt: skip
+        done = control(trio, words)
+        assert (done.status, said in done.err) == (status, True), (words, done)
+    assert "Access denied" in trio.try_run(2, *AS_NOBODY, "systemctl", "stop", "ssh").err
+    assert trio.run(2, *AS_NOBODY, "systemctl", "is-active", "sshd") == "active\n"
+
+
+NOTIFIES = "ExecStart=/bin/sh -c 'sleep 1; echo %N >>/tmp/order; systemd-notify --ready; sleep 999'"
+
+
+def test_units_start_and_stop_in_order_on_their_nodes(trio: Cluster) -> None:
+    noted = "ExecStop=/bin/sh -c 'echo end-%N >>/tmp/order'"
+    write_unit(trio, "base.service", "Type=notify", "NotifyAccess=all", NOTIFIES, noted)
+    write_unit(
+        trio, "top@.service", "Type=oneshot", "RemainAfterExit=yes", noted,
+        "ExecStart=/bin/sh -c 'echo %i-$WORD-%H >>/tmp/order'",
+        "[Unit]", "Requires=base.service", "After=base.service",
+    )  # fmt: skip
+    write_unit(trio, "top@.service.d/word.conf", "Environment=WORD=added")
+    trio.run(1, "sh", "-c", "echo 'tp:2345:service@3:top' >>/etc/inittab.ssi; telinit q")
+    must(trio, "start top@x")
+    must(trio, "stop base")
+    assert read(trio, "/tmp/order") == ["base", "x-added-node3", "end-top@x", "end-base"]
+    write_unit(trio, "base.service", "ExecStartPre=/bin/false", SLEEP)
+    assert "base.service, which the unit needs, has failed" in control(trio, "start top@y").err
+    must(trio, "reset-failed base")
+
+
+def test_a_service_restarts_and_outlives_ssid(trio: Cluster) -> None:
+    write_unit(
+        trio, "forks.service", "Type=forking", "User=nobody", "RuntimeDirectory=forks",
+        "PIDFile=/run/forks/pid", "Restart=on-failure", "LimitNOFILE=777",
+        "ExecStart=/bin/sh -c 'sleep 1000007 & sleep 1000008 & echo $! >/run/forks/pid'",
+    )  # fmt: skip
+    must(trio, "start forks")
+    first = show(trio, "forks", "MainPID")
+    assert trio.run(1, "prlimit", "-p", first, "-n", "--noheadings", "-oSOFT").strip() == "777"
+    kill_daemon(trio, 1)
+    wait_until(lambda: answers(trio, 1), "ssid is back")
+    assert show(trio, "forks", "MainPID") == first
+    must(trio, "kill --kill-whom=main -s KILL forks")
+    wait_until(lambda: show(trio, "forks", "MainPID") not in {"0", first}, "the service is back")
+    assert show(trio, "forks", "NRestarts") == "1"
+    assert len(trio.run(1, "pgrep", "-xf", "sleep 1000007").split()) == 1
+    wait_logged(trio, "forks", "signal=KILL")
+    must(trio, "stop forks")
+    assert trio.try_run(1, "pgrep", "-f", "^sleep 100000[78]").out == ""
+    trio.run(1, "test", "!", "-e", "/run/forks")
+
+
+TRIES = """\
+#!/usr/bin/python3
+import json, mmap, os, socket
+def tries(work):
+    try:
+        work()
+    except OSError as error:
+        return error.strerror
+    return "done"
+json.dump({
+    "etc": tries(lambda: open("/etc/boxed", "w")), "home": tries(lambda: os.listdir("/home")),
+    "tmp": os.listdir("/tmp"), "disk": os.path.exists("/dev/ubda"),
+    "inet6": tries(lambda: socket.socket(socket.AF_INET6)),
+    "low port": tries(lambda: socket.socket().bind(("127.0.0.1", 81))),
+    "code": tries(lambda: mmap.mmap(-1, 4096, prot=7)), "sync": tries(lambda: os.fsync(0)),
+    "program": tries(lambda: os.execv("/var/lib/boxed/true", ["true"])),
+    "way out": os.path.exists("/run/ssi/ssid.sock"), "others": os.path.exists("/proc/1"),
+}, open("/var/lib/boxed/found", "w"))
+"""
+
+
+def test_a_sandbox_drops_rights(trio: Cluster) -> None:
+    trio.write_program("/usr/local/bin/tries", TRIES)
+    write_unit(
+        trio, "boxed.service", "Type=oneshot", "DynamicUser=yes", "StateDirectory=boxed",
+        "ProtectHome=yes", "PrivateDevices=yes", "RestrictAddressFamilies=AF_UNIX AF_INET",
+        "AmbientCapabilities=CAP_NET_BIND_SERVICE", "MemoryDenyWriteExecute=yes",
+        "SystemCallFilter=@system-service", "SystemCallFilter=~@sync", "ProtectProc=invisible",
+        "SystemCallErrorNumber=EXDEV", "NoExecPaths=/", "ExecPaths=/usr",
+        "ExecStartPre=+/bin/cp /bin/true /var/lib/boxed", "ExecStart=tries",
+    )  # fmt: skip
+    must(trio, "start boxed")
+    assert json.loads(trio.run(2, "cat", "/var/lib/boxed/found")) == {
+        "etc": "Read-only file system", "home": "Permission denied", "tmp": [], "disk": False,
+        "inet6": "Address family not supported by protocol", "low port": "done",
+        "code": "Operation not permitted", "sync": "Invalid cross-device link",
+        "program": "Permission denied", "way out": False, "others": False,
+    }  # fmt: skip
+
+
+ANSWERS = """\
+#!/usr/bin/python3
+import os, socket
+assert os.environ["LISTEN_PID"] == str(os.getpid())
+socket.socket(fileno=3).accept()[0].send(os.environ["LISTEN_FDNAMES"].encode())
+"""
+
+
+def test_a_client_of_a_socket_starts_its_service(trio: Cluster) -> None:
+    trio.write_program("/usr/local/bin/answers", ANSWERS)
+    write_unit(trio, "all.socket", "ListenStream=/run/all/socket")
+    write_unit(trio, "all.service", "ExecStart=answers")
+    write_unit(trio, "each.socket", "ListenStream=7007", "Accept=yes")
+    write_unit(trio, "each@.service", "ExecStart=/bin/head -n1", "StandardInput=socket")
+    must(trio, "start all.socket each.socket")
+    kill_daemon(trio, 1)
+    wait_until(lambda: answers(trio, 1), "ssid is back")
+    for _ in range(2):
+        assert trio.run(1, "nc", "-dU", "/run/all/socket") == "all.socket"
+        assert trio.run(3, "nc", "node1", "7007", given=b"echo\n") == "echo\n"
+    must(trio, "stop all.socket each.socket")
+    assert trio.try_run(3, "nc", "-z", "node1", "7007").status == 1
+
+
+@pytest.mark.long
+def test_the_next_node_goes_on_with_orders_and_timers(trio: Cluster) -> None:
+    for name in "started", "stopped":
+        write_unit(trio, f"{name}.service", SLEEP)
+    for name in "once", "tick":
+        noting = "ExecStart=/bin/sh -c 'echo %H >>/tmp/%N; sync /tmp/%N'"
+        write_unit(trio, f"{name}.service", "Type=oneshot", noting)
+    write_unit(trio, "tick.timer", "OnCalendar=*:*:0/2")
+    trio.run(2, "sh", "-c", "systemctl enable stopped && telinit q")
+    must(trio, "start started once tick.timer")
+    must(trio, "stop stopped")
+    wait_until(lambda: len(read(trio, "/tmp/tick")) > 1, "the timer elapses twice")
+    assert set(read(trio, "/tmp/tick")) == {"node1"}
+    assert "tick.timer tick.service" in must(trio, "list-timers")
+    trio.run(2, "sync")
+    trio.crash(1)
+    wait_until(lambda: "node2" in read(trio, "/tmp/tick"), "the timer elapses on the next node")
+    wait_until(lambda: control(trio, "is-active started").status == 0, "the service is back")
+    assert (show(trio, "started", "Nodes"), show(trio, "stopped", "Nodes")) == ("2", "")
+    assert read(trio, "/tmp/once") == ["node1"]

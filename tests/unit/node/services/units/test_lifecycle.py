@@ -1,0 +1,123 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A unit's life on one node, under events in any order."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ssi.common import wire
+from ssi.node.cluster.state.services import Order, Verb
+from ssi.node.services.units import lifecycle
+from ssi.node.services.units.lifecycle import COMMANDS, DOWN, UP, Phase, Status
+from support.units import make_unit
+
+
+class Life:
+    """Carries out each phase at once; `code` is the status of the commands."""
+
+    def __init__(self, *lines: str) -> None:
+        self.unit, self.status, self.now, self.code = make_unit(*lines), Status(), 0.0, 0
+        self.ran: list[str] = []
+        self.processes = 0
+        """The main processes that no stop has ended."""
+
+    def apply(self, event, *args) -> None:
+        self.status = event(self.unit, self.status, self.now, *args)
+
+    def order(self, verb: Verb) -> None:
+        self.apply(lifecycle.on_order, Order(verb, self.status.serial + 1))
+
+    def end_main(self, code: int | None) -> None:
+        if self.status.main:
+            self.apply(lifecycle.on_main_ended, code)
+
+    def act(self) -> None:
+        phase = self.status.phase
+        if phase in COMMANDS:
+            self.ran.append(lifecycle.find_command(self.unit, self.status).words[0])
+            is_main = lifecycle.is_main(self.unit, self.status)
+            self.processes += is_main
+            self.apply(lifecycle.on_spawned, 7)
+            if is_main:
+                self.apply(lifecycle.on_notice, "READY", "1")
+            else:
+                self.apply(lifecycle.on_exited, self.code)
+        elif phase is Phase.FIND:
+            self.processes += 1
+            self.apply(lifecycle.on_main, 8)
+        elif phase not in {*UP, *DOWN}:
+            if phase is Phase.KILL:
+                self.processes = 0
+                self.end_main(-15)
+            self.apply(lifecycle.on_done)
+
+    def settle(self) -> Phase:
+        for _ in range(200):
+            self.act()
+        return self.status.phase
+
+
+ALL = ("ExecStartPre=pre", "ExecStart=main", "ExecStartPost=post", "ExecReload=reload",
+       "ExecStop=stop", "ExecStopPost=last")  # fmt: skip
+
+
+def test_the_commands_run_in_order() -> None:
+    life = Life(*ALL)
+    life.order(Verb.START)
+    assert life.settle() is Phase.RUNNING
+    life.order(Verb.STOP)
+    assert life.settle() is Phase.DEAD
+    assert life.ran == ["pre", "main", "post", "stop", "last"]
+
+
+def test_a_failed_start_runs_no_stop_command() -> None:
+    life = Life(*ALL)
+    life.code = 1
+    life.order(Verb.START)
+    assert (life.settle(), life.ran, life.status.ok) == (Phase.FAILED, ["pre", "last"], False)
+
+
+def test_restarts_end_at_the_limit() -> None:
+    life = Life("ExecStart=main", "Restart=on-failure")
+    life.order(Verb.START)
+    while life.settle() is Phase.RUNNING:
+        life.end_main(1)
+    assert (len(life.ran), life.status.result) == (5, "start-limit-hit")
+
+
+def test_a_clean_end_or_a_listed_status_is_not_restarted() -> None:
+    for code, phase in (0, Phase.DEAD), (-15, Phase.DEAD), (255, Phase.FAILED), (-9, Phase.RUNNING):
+        life = Life("ExecStart=main", "Restart=on-failure", "RestartPreventExitStatus=255")
+        life.order(Verb.START)
+        life.settle()
+        life.end_main(code)
+        assert life.settle() is phase
+
+
+@given(
+    st.sampled_from(["simple", "forking", "oneshot", "notify"]), st.sampled_from(["no", "always"]),
+    st.lists(st.sampled_from([*Verb, *["act"] * 6, "fail", "crash", "timeout", "reload"])),
+)  # fmt: skip
+def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None:
+    life = Life(*ALL, f"Type={kind}", f"Restart={restart}")
+    for event in events:
+        life.now += 1
+        life.code = int(event == "fail")
+        if isinstance(event, Verb):
+            life.order(event)
+        elif event == "crash":
+            life.end_main(-9)
+        elif event == "reload":
+            life.apply(lifecycle.on_reload)
+        elif event != "timeout":
+            life.act()
+        elif life.status.deadline is not None:
+            life.apply(lifecycle.on_timeout)
+        assert life.processes <= 1
+        assert life.status.phase not in DOWN or not life.processes
+        assert wire.load(Status, wire.decode(wire.encode(life.status))) == life.status
+    life.settle()
+    assert not life.status.pending, "every order is answered"
+    life.order(Verb.STOP)
+    assert life.settle() in DOWN
