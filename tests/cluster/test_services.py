@@ -121,9 +121,6 @@ def test_a_services_process_is_not_moved(trio: Cluster) -> None:
     for name in "redis-server", "cron":
         refused = trio.try_run(other, "migrate", "--check", min(pids(trio, name), key=int))
         assert "is part of a service" in refused.out + refused.err
-    # At 127.0.0.1, its port alone would keep the server on its node.
-    trio.run(other, "sed", "-i", "s/^bind .*/bind 0.0.0.0/", "/etc/redis/redis.conf")
-    trio.run(other, "service", "redis-server", "restart")
     (pid,) = pids(trio, "redis-server")
     assert "is part of a service" in trio.try_run(other, "migrate", str(other), pid).err
 
