@@ -281,8 +281,10 @@ def look_around(_reader: Reader, screen: Terminal) -> None:
     screen.expect("# ")
     screen.type("uname -n\r")
     screen.expect("node2\r\n")
+    # Before the next prompt the terminal itself would echo the word.
+    screen.expect(ASKS)
     screen.type("exit\r")
-    screen.expect("exit\r\n")
+    screen.expect(TAKEN)
 
 
 PLAYS: dict[str, Callable[[Reader, Terminal], None]] = {
