@@ -133,6 +133,29 @@ def test_a_service_restarts_and_outlives_ssid(trio: Cluster) -> None:
     trio.run(1, "test", "!", "-e", "/run/forks")
 
 
+HANDS_OVER = """\
+#!/usr/bin/python3
+import os, socket
+heir = os.spawnlp(os.P_NOWAIT, "sleep", "sleep", "1000009")
+line = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+line.sendto(b"MAINPID=%d\\nREADY=1" % heir, os.environ["NOTIFY_SOCKET"])
+os._exit(0)
+"""
+
+
+def test_a_service_names_its_successor_and_exits(trio: Cluster) -> None:
+    trio.write_program("/usr/local/bin/hands-over", HANDS_OVER)
+    write_unit(trio, "heir.service", "Type=notify", "ExecStart=hands-over")
+    must(trio, "start heir")
+    main = show(trio, "heir", "MainPID")
+    wait_until(
+        lambda: main in trio.try_run(1, "pgrep", "-xf", "sleep 1000009").out, "the heir runs"
+    )
+    trio.run(2, "kill", "-KILL", main)
+    wait_until(lambda: control(trio, "is-failed heir").status == 0, "the heir's end counts")
+    must(trio, "reset-failed heir")
+
+
 TRIES = """\
 #!/usr/bin/python3
 import json, mmap, os, socket

@@ -10,7 +10,7 @@ from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span
 from ssi.node.services.units.unit import Unit
 
 _HONOURED = {
-    *execution.HONOURED, *sandbox.HONOURED, *sandbox.REFUSED, *sockets.HONOURED, *timers.HONOURED,
+    *execution.HONOURED, *sandbox.HONOURED, *sockets.HONOURED, *timers.HONOURED,
     *COMMANDS.values(),
     *(kind + name for kind in ("Condition", "Assert") for name in conditions.TESTS),
     "Description", "Documentation", "SourcePath", "Wants", "Requires", "BindsTo", "PartOf", "After",
@@ -47,7 +47,7 @@ def list_ignored(unit: Unit) -> list[str]:
 
 def _check(unit: Unit) -> None:
     for key in sorted(sandbox.REFUSED):
-        if parse_flag(unit.one(key, "no")) is not False:
+        if parse_flag(value := unit.one(key, "no")) is not False and not value.startswith("-"):
             raise UsageError(
                 f"{key}= would drop rights, and is not supported; a drop-in can reset it"
             )

@@ -217,7 +217,7 @@ def _finish(unit: Unit, status: Status, now: float) -> Status:
     is_good = status.result in {SUCCESS, SKIPPED}
     status = replace(status, main=0, control=0)
     if status.again:
-        status = replace(status, again=False, result=SUCCESS, reason="", restarts=0)
+        status = replace(status, again=False, result=SUCCESS, reason="", code=None, restarts=0)
         return _enter(unit, status, Phase.WAITING, now)
     status = replace(status, pending=False, ok=is_good if status.pending else status.ok)
     if _must_restart(unit, status):

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import array
 import asyncio
 import contextlib
 import functools
@@ -11,7 +10,6 @@ import logging
 import os
 import secrets
 import socket
-import struct
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Literal
@@ -31,17 +29,14 @@ from ssi.node.process.supervision import Supervisor
 from ssi.node.services.units import lifecycle, plan, triggers
 from ssi.node.services.units.commands import LOGGER, Sockets
 from ssi.node.services.units.lifecycle import DOWN, UP, Phase
+from ssi.node.services.units.notices import NoticeSocket
 from ssi.node.services.units.runner import SAVED, Run, Runner
 from ssi.node.services.units.unit import Unit
 
 logger = logging.getLogger(__name__)
 
-NOTIFY, NOTIFY_KEY = Path("/run/ssi/public/notify"), "notify"
 AGAIN_S = 10.0
 MOST_SHOWN = 30
-
-_CREDENTIALS = struct.Struct("=iII")
-_NOTICE_BYTES, _CONTROL_BYTES = 4096, 2048
 
 
 class Shown(wire.Record):
@@ -87,6 +82,7 @@ class Manager:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._reported: dict[str, Report] = {}
         self._group: asyncio.TaskGroup | None = None
+        self._notices: NoticeSocket | None = None
         self._first_serial = 0
         self._seen: tuple[object, ...] = ()
         cluster.on_change.append(self._on_change)
@@ -113,7 +109,8 @@ class Manager:
             for path in SAVED.iterdir():
                 if path.suffix != PARTIAL:
                     self._add(wire.load(Run, wire.decode(path.read_bytes()))).take_sockets()
-            group.create_task(self._take_notices())
+            self._notices = NoticeSocket(self._supervisor.launcher)
+            group.create_task(self._take_notices(self._notices.line))
             while True:
                 state = await self._cluster.wait_known()
                 self._reconcile(state)
@@ -127,7 +124,14 @@ class Manager:
 
     def _add(self, run: Run) -> Runner:
         assert self._group
-        runner = Runner(run, self._cluster, self._supervisor, self._changes, self._list_sockets)
+        runner = Runner(
+            run,
+            self._cluster,
+            self._supervisor,
+            self._changes,
+            self._list_sockets,
+            self._read_notices,
+        )
         self._runners[runner.name] = runner
         self._tasks[runner.name] = self._group.create_task(self._follow(runner))
         self._changes.notify()
@@ -207,38 +211,20 @@ class Manager:
 
     # -- sd_notify ---------------------------------------------------------------------------------
 
-    def _open_notify(self) -> socket.socket:
-        """The launcher keeps the socket, so that a notice waits for the next ssid."""
-        launcher = self._supervisor.launcher
-        if NOTIFY_KEY in launcher.kept:
-            return socket.socket(fileno=launcher.kept.pop(NOTIFY_KEY))
-        line = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        line.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        NOTIFY.unlink(missing_ok=True)
-        line.bind(os.fspath(NOTIFY))
-        NOTIFY.chmod(0o666)
-        launcher.keep(NOTIFY_KEY, line.fileno())
-        return line
+    def _read_notices(self) -> None:
+        for pid, text in self._notices.read() if self._notices else ():
+            for runner in self._runners.values():
+                runner.take_notice(pid, text)
 
-    async def _take_notices(self) -> None:
-        with self._open_notify() as line:
-            while True:
-                await wait_readable(line.fileno())
-                # A command may notify before the launcher has reported its start.
-                await self._changes.wait_within(1, lambda: not any(
-                    lifecycle.is_main(one.run.unit, one.status) and not one.status.main
-                    for one in self._runners.values()
-                ))  # fmt: skip
-                data, parts, _, _ = line.recvmsg(
-                    _NOTICE_BYTES, _CONTROL_BYTES, socket.MSG_CMSG_CLOEXEC
-                )
-                given = {kind: part for _, kind, part in parts}
-                pid, _, _ = _CREDENTIALS.unpack(given[socket.SCM_CREDENTIALS])
-                for runner in self._runners.values():
-                    runner.take_notice(pid, data.decode(errors="replace"))
-                # sd_notify_barrier waits for the close. Another descriptor's close may block.
-                if fds := array.array("i", given.get(socket.SCM_RIGHTS, b"")):
-                    await by_own_thread(lambda fds=fds: [*map(os.close, fds)])  # type: ignore[misc]
+    async def _take_notices(self, line: socket.socket) -> None:
+        while True:
+            await wait_readable(line.fileno())
+            # A command may notify before the launcher has reported its start.
+            await self._changes.wait_within(1, lambda: not any(
+                lifecycle.is_main(one.run.unit, one.status) and not one.status.main
+                for one in self._runners.values()
+            ))  # fmt: skip
+            self._read_notices()
 
     # -- requests of systemctl ---------------------------------------------------------------------
 

@@ -27,7 +27,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Report
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import PATH, Process, Supervisor
-from ssi.node.services.units import execution, journal, lifecycle, plan, sockets
+from ssi.node.services.units import execution, journal, lifecycle, notices, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import PREFIX, Commands, Sockets
@@ -43,8 +43,6 @@ logger = logging.getLogger(__name__)
 P = ParamSpec("P")
 
 SAVED = Path("/run/ssi/units")
-NOTIFY = "/run/ssi/notify"
-"""The socket for sd_notify(3), as the userland names it."""
 
 STRAYS_S = 30.0
 PID_FILE_S = 0.05
@@ -81,7 +79,7 @@ class Runner:
 
     def __init__(
         self, run: Run, cluster: Cluster, supervisor: Supervisor, changes: Changes,
-        list_sockets: Callable[[Run], Sockets],
+        list_sockets: Callable[[Run], Sockets], read_notices: Callable[[], None],
     ) -> None:  # fmt: skip
         self.run = run
         self.name = run.unit.name
@@ -91,6 +89,7 @@ class Runner:
         self._supervisor = supervisor
         self._changes = changes
         self._list_sockets = list_sockets
+        self._read_notices = read_notices
         self._commands = Commands(supervisor)
         self._lineage = lineage_of(self.name)
         self._prefix = f"{PREFIX}{self._lineage:x}."
@@ -295,7 +294,7 @@ class Runner:
         if status.main:
             variables["MAINPID"] = str(status.main)
         if unit.type == "notify" or unit.one("NotifyAccess", "none") != "none":
-            variables["NOTIFY_SOCKET"] = NOTIFY
+            variables["NOTIFY_SOCKET"] = notices.PATH
         if status.phase in {Phase.STOP, Phase.STOP_POST}:
             variables |= lifecycle.describe_end(status)
         own = (
@@ -431,16 +430,17 @@ class Runner:
         return None
 
     async def _watch_main(self) -> None:
-        process, unit = self.run.main, self.run.unit
-        if not self.status.main:
+        pid, unit = self.status.main, self.run.unit
+        if not pid:
             return
-        code = await self._supervisor.wait(process)
+        code = await self._supervisor.wait(self.run.main)
+        self._read_notices()  # the process may have named its successor
         # The workers of a daemon that has crashed do not succeed it.
         may_go_on = unit.one("PIDFile") or code in {0, None}
         heir = await self._find_heir() if may_go_on and self.status.is_wanted_up else 0
-        if self.status.main == process.pid and heir:
+        if self.status.main == pid and heir:
             self.set_main(heir)
-        elif self.status.main == process.pid:
+        elif self.status.main == pid:
             self.apply(lifecycle.on_main_ended, code)
 
     def take_notice(self, pid: int, text: str) -> None:

@@ -87,7 +87,7 @@ REFUSED = {
     "RootDirectory", "RootImage", "MountImages", "ExtensionImages", "ExtensionDirectories",
     "IPAddressDeny", "SocketBindDeny", "RestrictFileSystems", "RestrictNetworkInterfaces",
     "NetworkNamespacePath", "IPCNamespacePath", "PrivatePIDs", "IPIngressFilterPath",
-    "IPEgressFilterPath", "BPFProgram",
+    "IPEgressFilterPath", "BPFProgram", "AppArmorProfile", "SELinuxContext", "SmackProcessLabel",
 }  # fmt: skip
 """These would drop rights, and ssid cannot honour them: the unit does not start."""
 
