@@ -46,8 +46,8 @@ def test_processes_of_all_nodes_and_each_once(trio: Cluster) -> None:
     wait_until(lambda: not table(trio).keys() & set(pids), "all have ended")
 
 
-OF_INIT = {"/sbin/agetty", "/bin/busybox", "sshd:"}
-"""What the cluster's init starts on each node: the console's login, the syslog, ssh."""
+OF_INIT = {"/sbin/agetty", "/bin/busybox", "sshd:", "logger"}
+"""What the cluster's init starts on each node: the console's login, the syslog, ssh with its logger."""
 
 
 def commands(cluster: Cluster) -> set[str]:

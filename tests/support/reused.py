@@ -15,7 +15,7 @@ END = r"""
 listed=$(SSI_PROC=local ps -eo pid=,args=)
 while read -r pid words; do
     case $words in
-    \[* | *agetty* | *syslogd* | sshd:* | */usr/lib/ssi/* | *ssi.node.main*) ;;
+    \[* | *agetty* | *syslogd* | sshd:* | logger* | */usr/lib/ssi/* | *ssi.node.main*) ;;
     *) [ "$pid" -lt 32768 ] || [ "$pid" = $$ ] || kill -9 "$pid" ;;
     esac
 done <<END
