@@ -47,7 +47,7 @@ def test_processes_of_all_nodes_and_each_once(trio: Cluster) -> None:
 
 
 OF_INIT = {"/sbin/agetty", "/bin/busybox", "sshd:", "logger"}
-"""What the cluster's init starts on each node: the console's login, the syslog, ssh with its logger."""
+"""Init starts these on each node: the console's login, the syslog, ssh and its logger."""
 
 
 def commands(cluster: Cluster) -> set[str]:
