@@ -18,10 +18,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2400)]
 
 ADDRESS = "10.50.0.200"
 
-# The hub knows a machine by its card's address, and udev would give the bond another.
+# The hub knows a machine by its card's address; udev would give the bond another.
 STACK = """\
 set -e
-ip link add bond0 address "$(cat /sys/class/net/eth1/address)" type bond mode active-backup miimon 100
+read -r mac </sys/class/net/eth1/address
+ip link add bond0 address $mac type bond mode active-backup miimon 100
 ip link set eth1 down; ip link set eth1 master bond0; ip link set bond0 up
 ip link add link bond0 name bond0.7 type vlan id 7; ip link set bond0.7 up
 """
