@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import Cluster, answers, kill_daemon, run_in_ramdisk, wait_until
+from support.clusters import Cluster, Ssi, answers, kill_daemon, run_in_ramdisk, started, wait_until
+from support.packages import install_packages
 from support.terminal import PASSWORD, attached
 
 NODES = (1, 2, 3)
@@ -194,3 +195,64 @@ def test_a_further_gfs2_disk_is_found_under_any_name(trio: Cluster) -> None:
     trio.run(2, "umount", "/dev/loop2")
     assert find_mounted(trio, "/srv/more") == []
     sh(trio, 1, "onall losetup -D; rm /srv/image")
+
+
+WRITER = """\
+[Service]
+ExecStart=/bin/sh -c 'echo %H >>/srv/held/starts; sync /srv/held/starts; exec sleep infinity'
+"""
+
+
+@pytest.mark.long
+def test_the_next_node_takes_a_disk_over_before_its_service(trio: Cluster) -> None:
+    install_packages(trio, "e2fsprogs")
+    sh(trio, 1, "mkdir -p /srv/held; mkfs.ext4 -q /srv/held.img 8M; tune2fs -c1 /srv/held.img")
+    trio.run(1, "tee", "/etc/systemd/system/writer.service", given=WRITER.encode())
+    sh(trio, 1, "echo '/srv/held.img /srv/held ext4 loop,node=2:3 0 2' >/etc/fstab; sync")
+    assert "mounted on node 2" in trio.try_run(1, "mount", "/srv/held").err
+    sh(trio, 1, "echo 'wr:2345:service@2:writer' >>/etc/inittab.ssi; telinit q")
+    sh(trio, 3, "systemctl start writer; sed -i s/@2:writer/@3:writer/ /etc/inittab.ssi; sync")
+    wait_until(lambda: not trio.try_run(2, "sync", "/srv/held/starts").status, "node 2 writes")
+    assert find_mounted(trio, "/srv/held") == [2]
+    trio.crash(2)
+    trio.run(1, "telinit", "q")
+    wait_until(lambda: "node3" in trio.try_run(3, "cat", "/srv/held/starts").out, "node 3 writes")
+    assert sh(trio, 3, "cat /srv/held/starts") == "node2\nnode3\n"
+    assert sh(trio, 3, "tune2fs -l /dev/loop0 | grep '^Mount count'").split()[-1] == "1"
+    trio.add(2)
+    assert find_mounted(trio, "/srv/held") == [3]
+    assert "is mounted on node 3" in trio.try_run(2, "umount", "/srv/held").err
+    sh(trio, 3, "systemctl stop writer; mount --bind /srv/held /mnt")
+    assert "mounted on /mnt too" in trio.try_run(3, "umount", "/srv/held").err
+    sh(trio, 3, "umount /mnt; umount /srv/held; mount /srv/held")
+    assert find_mounted(trio, "/srv/held") == [2]
+    trio.ssi("stop", str(trio.number), "2")
+    wait_until(lambda: find_mounted(trio, "/srv/held") == [3], "node 3 has the disk again")
+    sh(trio, 3, "test -s /srv/held/starts; umount /srv/held; : >/etc/fstab")
+    assert sh(trio, 1, "ls /srv/held") == ""
+
+
+EXPORT = """\
+NFS_CORE_PARAM { Protocols = 4; }
+NFSV4 { Graceless = true; }
+EXPORT {
+    Export_Id = 1; Path = /memory; Pseudo = /memory; Access_Type = RW; Squash = none;
+    FSAL { Name = MEM; }
+}
+MEM { Inode_Size = 4096; }
+"""
+
+
+@pytest.mark.slow
+def test_an_nfs_mount_is_on_all_nodes(ssi: Ssi) -> None:
+    with started(ssi, 2, "-m", "500") as cluster:
+        install_packages(cluster, "nfs-common", "nfs-ganesha", "nfs-ganesha-mem")
+        cluster.run(1, "tee", "/etc/ganesha/ganesha.conf", given=EXPORT.encode())
+        sh(cluster, 2, "systemctl restart nfs-ganesha; mkdir /srv/far")
+        wait_until(lambda: not cluster.try_run(2, "nc", "-z", "node1", "2049").status, "it serves")
+        sh(cluster, 2, "mount node1:/memory /srv/far; echo here >/srv/far/file")
+        cluster.add(3)
+        assert [cluster.run(node, "cat", "/srv/far/file") for node in NODES] == ["here\n"] * 3
+        assert sh(cluster, 3, "stat -fc %T /srv/far") == "nfs\n"
+        cluster.run(3, "umount", "/srv/far")
+        assert find_mounted(cluster, "/srv/far") == []

@@ -48,6 +48,7 @@ def test_the_howto_works_as_printed(machines):
     alpha.switch_on()
     beta.switch_on()
     install(alpha, f"{create[0]} {PATIENT}", create[1])
+    alpha.run("echo 8021q >/etc/modules-load.d/test.conf")  # for the next test
     assert invite[0] == "ssi-addnode"
     with invited(alpha) as code:
         beta.wait_login("debian")
@@ -56,6 +57,12 @@ def test_the_howto_works_as_printed(machines):
         install(beta, re.sub(r"(?<=--join )\S+", code, join[0]), join[1])
     said = alpha.run("\n".join(["set -e", *(command for command, _ in demos)]))
     assert said.split() == [word for _, printed in demos for word in printed]
+
+
+def test_a_boot_loads_the_listed_modules(machines):
+    alpha, beta, _ = machines
+    assert alpha.try_run("test -e /sys/module/8021q/initstate").status == 1
+    beta.run("test -e /sys/module/8021q/initstate")
 
 
 MOVES = """

@@ -57,7 +57,7 @@ class Shared:
         mounts = MountService(cluster, ics, launcher)
         MountCommands(cluster, ics, space.rpc, mounts)
         serve_space(cluster, ics, launcher, mounts.local)
-        cluster.before_up += [apply_settings, mounts.boot]
+        cluster.before_up += [partial(apply_settings, mounts.local.run), mounts.boot]
         self._parts.append(partial(auto_restart, "the mounts", mounts.run))
         self._parts.append(partial(auto_restart, "the logins", partial(publish_logins, cluster)))
 

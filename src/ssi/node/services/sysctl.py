@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Each boot applies the root's sysctl.d, except for the settings on which the cluster rests."""
+"""Each boot applies the root's modules-load.d, and sysctl.d without the cluster's own settings."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ import fnmatch
 import logging
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 
+from ssi.common.errors import SsiError
 from ssi.common.wire import Value
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.base.waiting import by_own_thread, wait_at_most
@@ -24,6 +25,8 @@ DIRECTORIES = ("/usr/lib/sysctl.d", "/usr/local/lib/sysctl.d", "/etc/sysctl.d")
 """A file hides the file of the same name in an earlier directory."""
 LAST = "/etc/sysctl.conf"
 BOOT_S = 20.0
+MODULES = Path("/proc/modules")
+LOADER = "/usr/lib/systemd/systemd-modules-load"
 
 RESERVED = (
     "kernel/pid_*", "kernel/ns_last_pid", "kernel/node", "kernel/ipc_range", "kernel/*_next_id",
@@ -127,10 +130,15 @@ def _apply() -> list[str]:
     return errors
 
 
-async def apply_settings() -> None:
-    """Apply the settings, once a boot."""
+async def apply_settings(run: Callable[[str], Awaitable[str]]) -> None:
+    """Apply the settings, once a boot; `run` runs a program of the userland."""
 
     async def apply() -> None:
+        if MODULES.exists():  # first: a module brings its own keys
+            try:
+                await run(LOADER)
+            except SsiError as failure:
+                logger.warning("modules-load.d: %s", failure)
         for error in await by_own_thread(_apply):
             logger.warning("%s", error)
 

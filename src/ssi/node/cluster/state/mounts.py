@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The shared mounts, which every node has."""
+"""The shared mounts, which every node has, and the disks that one of several nodes mounts."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Annotated
 
-from ssi.common.wire import Record
+from ssi.common.nodes import NodeNumber
+from ssi.common.wire import Natural, Record
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.view import View
+from ssi.node.cluster.state.view import NodeState, View
 
 MAX_MOUNTS = 100
 MAX_TEXT = 500
 """Characters of a field: the whole state must fit one message of corosync."""
 
 Text = Annotated[str, range(MAX_TEXT + 1)]
+
+_STAYING = {NodeState.COMINGUP, NodeState.UP}
 
 
 class Mount(Record):
@@ -35,12 +38,48 @@ class Mount(Record):
         return (self.source, self.target, self.kind) == (other.source, other.target, other.kind)
 
 
+class Disk(Record):
+    """A disk that one of `nodes` mounts, until that node's death is confirmed."""
+
+    mount: Mount
+    nodes: tuple[NodeNumber, ...]
+    checks: bool = False
+    """Whether fsck runs first."""
+    holder: Natural = 0
+    boot: str = ""
+    is_tried: bool = False
+    """Whether the holder has mounted the disk, or has failed to."""
+
+    def is_held(self, view: View) -> bool:
+        """Return whether a living node may have the disk mounted."""
+        return view.is_alive(self.holder, self.boot)
+
+    def assign(self, view: View) -> Disk:
+        """Return the disk with a living holder, if there is one: the first in `nodes`."""
+        heirs = [node for node in self.nodes if view.state_of(node) in _STAYING]
+        if self.is_held(view) or not heirs:
+            return self
+        boot = view.boot_of(heirs[0])
+        return dataclasses.replace(self, holder=heirs[0], boot=boot, is_tried=False)
+
+
 class Mounts(Record):
     """The shared mounts, in the order in which a node mounts them."""
 
     table: tuple[Mount, ...] = ()
     unmounted: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The last targets of `umount`, with its flags. A booting node skips their lines of fstab."""
+    disks: tuple[Disk, ...] = ()
+
+    def find_disk(self, *names: str) -> Disk | None:
+        """Return the disk that has one of `names` as its source or target."""
+        named = (one for one in self.disks if {one.mount.source, one.mount.target} & {*names})
+        return next(named, None)
+
+    def is_due(self, view: View, node: int) -> bool:
+        """Return whether `node` has a disk to mount."""
+        disks = (disk.assign(view) for disk in self.disks)
+        return any(one.holder == node and one.is_held(view) and not one.is_tried for one in disks)
 
     def find(self, target: str) -> Mount | None:
         """Return the mount on `target`."""
@@ -56,7 +95,12 @@ class PutMount(Operation[Mounts], kind="put"):
         table = tuple(self.mount if self.mount.is_like(one) else one for one in now.table)
         if not now.find(self.mount.target) and len(table) < MAX_MOUNTS:
             table += (self.mount,)
-        return Mounts(table, {k: v for k, v in now.unmounted.items() if k != self.mount.target})
+        return _recall(dataclasses.replace(now, table=table), self.mount.target)
+
+
+def _recall(now: Mounts, target: str) -> Mounts:
+    unmounted = {other: flags for other, flags in now.unmounted.items() if other != target}
+    return dataclasses.replace(now, unmounted=unmounted)
 
 
 class RemoveMount(Operation[Mounts], kind="remove"):
@@ -67,4 +111,39 @@ class RemoveMount(Operation[Mounts], kind="remove"):
 
     def apply(self, now: Mounts, _: View) -> Mounts:
         unmounted = [*now.unmounted.items(), (self.target, self.flags)][-MAX_MOUNTS:]
-        return Mounts(tuple(one for one in now.table if one.target != self.target), dict(unmounted))
+        return Mounts(
+            tuple(one for one in now.table if one.target != self.target), dict(unmounted),
+            tuple(one for one in now.disks if one.mount.target != self.target),
+        )  # fmt: skip
+
+
+class AddDisk(Operation[Mounts], kind="add-disk"):
+    """Add a disk, unless a living node holds the same source or target."""
+
+    disk: Disk
+
+    def apply(self, now: Mounts, view: View) -> Mounts:
+        mount = self.disk.mount
+        known = now.find_disk(mount.source, mount.target)
+        if (known and known.is_held(view)) or len(now.disks) >= MAX_MOUNTS:
+            return now
+        disks = (*(one for one in now.disks if one is not known), self.disk.assign(view))
+        return _recall(dataclasses.replace(now, disks=disks), mount.target)
+
+
+class AssignDisks(Operation[Mounts], kind="assign-disks"):
+    """Give the disks of dead nodes to living nodes."""
+
+    def apply(self, now: Mounts, view: View) -> Mounts:
+        return dataclasses.replace(now, disks=tuple(disk.assign(view) for disk in now.disks))
+
+
+class TriedDisk(Operation[Mounts], kind="tried-disk"):
+    """The holder has mounted a disk, or has failed to."""
+
+    disk: Disk
+
+    def apply(self, now: Mounts, _: View) -> Mounts:
+        tried = dataclasses.replace(self.disk, is_tried=True)
+        disks = tuple(tried if one == self.disk else one for one in now.disks)
+        return dataclasses.replace(now, disks=disks)

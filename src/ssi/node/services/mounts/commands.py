@@ -10,19 +10,22 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
+import dataclasses
 import os
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.common.wire import Record
+from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.request import A
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
-from ssi.node.cluster.state.mounts import MAX_TEXT, Mount, PutMount, RemoveMount
+from ssi.node.cluster.state.mounts import MAX_TEXT, Disk, Mount, PutMount, RemoveMount
 from ssi.node.services.mounts import fstab, kernel
 from ssi.node.services.mounts.service import (
     COMMIT_S,
@@ -147,9 +150,8 @@ class MountCommands:
         for line in lines:
             if names & {line.mount.target, line.mount.source}:
                 mount = fstab.add_options(line.mount, words.options)
-                return await self._mount_line(
-                    await self._service.resolve(fstab.Line(mount, line.nodes))
-                )
+                resolved = await self._service.resolve(dataclasses.replace(line, mount=mount))
+                return await self._mount_line(resolved)
         return Outcome(OWN)
 
     async def _mount_all(self, words: Words) -> Outcome:
@@ -178,6 +180,8 @@ class MountCommands:
             raise SsiError(f"{target}: node {fold_nodes(nodes)} is not up")
         if errors := fold_errors(await self._ask_all(MountOwn([line]), ())):
             raise SsiError("\n".join(errors))
+        if disk := self._cluster.state.mounts.find_disk(target):
+            up = {disk.holder}
         whose = "each node has its own" if len(up) > 1 else "no other node has this mount"
         return Outcome(0, [f"{target} is mounted on node {fold_nodes(up)}; {whose}"])
 
@@ -217,7 +221,8 @@ class MountCommands:
         return Outcome(OWN if target in kernel.SHARED else PLAIN)
 
     async def _umount(self, words: Words, typed: Typed) -> Outcome:
-        table = self._cluster.state.mounts.table
+        mounts = self._cluster.state.mounts
+        table = (*mounts.table, *(disk.mount for disk in mounts.disks))
         if "all" in words.flags or not table:
             return Outcome(OWN if table else PLAIN)
         flags = tuple(f"--{name}" for name in ("lazy", "force") if name in words.flags)
@@ -234,6 +239,8 @@ class MountCommands:
             for point in sorted({target, *below} if recursive else {target}, reverse=True):
                 if known := await self._find_shared(point):
                     await self._umount_shared(known, flags)
+                elif disk := mounts.find_disk(point):
+                    await self._umount_disk(disk, flags)
                 else:
                     await self._local.run("umount", *flags, point)
         return Outcome()
@@ -243,6 +250,8 @@ class MountCommands:
         mounts = self._cluster.state.mounts
         if mounts.find(plain := os.path.normpath(operand)):
             return plain  # a lookup would hang if the mount's server is dead
+        if held := mounts.find_disk(plain, operand):
+            return held.mount.target
         disk = None
         with contextlib.suppress(SsiError):
             disk = await self._local.identify(Mount(operand[:MAX_TEXT], ""))
@@ -250,6 +259,21 @@ class MountCommands:
             if one.source == (disk.source if disk else operand) and not fstab.is_bind(one):
                 return one.target
         return await self._local.resolve(operand, cwd)
+
+    async def _umount_disk(self, disk: Disk, flags: tuple[str, ...]) -> None:
+        """Unmount a disk that fails over; no node takes the disk over from then on."""
+        target = disk.mount.target
+        if disk.is_held(self._cluster.state.view) and disk.holder != self._cluster.node:
+            raise SsiError(f"{target} is mounted on node {disk.holder}: type the command there")
+        if "--lazy" in flags:
+            raise SsiError(f"{target}: after -l, a second node could mount a disk that is in use")
+        async with self._local.turn:
+            for mounted in [one for one in await self._local.read() if one.target == target][-1:]:
+                await self._local.run("umount", *flags, target)
+                if other := await by_own_thread(partial(kernel.find_mounted, mounted.device)):
+                    await self._local.mount(disk.mount)
+                    raise SsiError(f"{target}: target is busy (the disk is mounted on {other} too)")
+            await self._cluster.commit(RemoveMount(target), timeout_s=COMMIT_S)
 
     async def _umount_shared(self, mount: Mount, flags: tuple[str, ...]) -> None:
         target = mount.target

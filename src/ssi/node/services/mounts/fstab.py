@@ -28,6 +28,8 @@ class Line(Value):
 
     mount: Mount
     nodes: tuple[int, ...] = ()
+    checks: bool = False
+    """Whether the sixth field asks for fsck."""
 
 
 def unescape(field: str) -> str:
@@ -63,7 +65,8 @@ def _parse_line(fields: list[str]) -> Line:
         raise UsageError(f"the mount point {target!r} is not an absolute path")
     if _TAG.match(source):
         source = source.replace('"', "")
-    return make_line(source, posixpath.normpath(target), kind, options)
+    line = make_line(source, posixpath.normpath(target), kind, options)
+    return dataclasses.replace(line, checks=any(field.strip("0") for field in fields[5:]))
 
 
 def parse_fstab(text: str) -> tuple[list[Line], list[str]]:
@@ -94,27 +97,34 @@ def is_device(source: str) -> bool:
     return source.startswith("/dev/") or bool(_TAG.match(source))
 
 
-def _is_disk(mount: Mount) -> bool:
+def is_disk(mount: Mount) -> bool:
+    """Return whether the source is a block device, or an image of one."""
     is_file = not mount.source.startswith("//") and mount.source.startswith("/")
     has_blocks = is_device(mount.source) or is_file or mount.has("loop") or mount.kind == "swap"
     return has_blocks and not is_bind(mount) and not mount.kind.startswith("fuse.")
 
 
 def choose_nodes(line: Line, *, is_cluster_disk: bool = False) -> tuple[int, ...]:
-    """Return the nodes that each mount a line for themselves; raises UsageError.
+    """Return the nodes that may mount a line for themselves; raises UsageError.
 
     Two kernels that mount one disk destroy its file system, unless they lock through the DLM.
     """
     mount = line.mount
-    if is_cluster_disk or not _is_disk(mount):
+    if is_cluster_disk or not is_disk(mount):
         return line.nodes or EVERY_NODE
     if not line.nodes:
         raise UsageError(f"only one node may use {mount.source}: add the option node=N")
     if line.nodes != EVERY_NODE:
-        return line.nodes[:1]  # OpenSSI's further nodes take over; here none does
+        return line.nodes[:1] if mount.kind == "swap" else line.nodes
     if re.match("(PART)?UUID=|ID=", mount.source) or not is_device(mount.source):
         raise UsageError(f"{mount.source} is the same disk on all nodes: replace node=* by node=N")
     return EVERY_NODE
+
+
+def fails_over(line: Line, *, is_cluster_disk: bool = False) -> bool:
+    """Return whether one of a line's nodes mounts the disk, and the next one after its death."""
+    is_own = is_disk(line.mount) and line.mount.kind != "swap" and not is_cluster_disk
+    return is_own and len(line.nodes) > 1 and line.nodes != EVERY_NODE
 
 
 def add_options(mount: Mount, options: str) -> Mount:

@@ -32,6 +32,7 @@ class Mounted(Value):
     target: str
     peers: str
     """The group of mounts to which a mount below this one propagates; empty if there is none."""
+    device: str
 
 
 def parse_mountinfo(text: str) -> list[Mounted]:
@@ -40,7 +41,7 @@ def parse_mountinfo(text: str) -> list[Mounted]:
     for line in text.split("\n")[:-1]:
         fields = line.partition(" - ")[0].split(" ")
         peers = "".join(field for field in fields[6:] if field.startswith("shared:"))
-        found.append(Mounted(int(fields[0]), int(fields[1]), unescape(fields[4]), peers))
+        found.append(Mounted(int(fields[0]), int(fields[1]), unescape(fields[4]), peers, fields[2]))
     return found
 
 
@@ -76,6 +77,15 @@ def find_user(target: str) -> int | None:
                 for link in (top / "cwd", top / "exe", *(top / "fd").iterdir())
             ):
                 return pid
+    return None
+
+
+def find_mounted(device: str) -> str | None:
+    """Return a mount point of a device, in the mount namespace of any process."""
+    for pid in list_userland():
+        with contextlib.suppress(OSError):
+            if targets := [one.target for one in read_mounts(pid) if one.device == device]:
+                return targets[0]
     return None
 
 

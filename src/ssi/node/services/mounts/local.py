@@ -25,6 +25,9 @@ ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
 """Without /usr/local/bin, whose `mount` would call ssid."""
 PROGRAM_S = 60.0
 
+# As with systemd, only errors that are left in the file system prevent the mount.
+CHECK = 'fsck -aM -t "$0" "$1" >&2; [ $(($? & 4)) = 0 ] || [ ! -x /usr/sbin/fsck ]'
+
 
 class LocalMounts:
     """Mounts and unmounts on this node. The caller holds `turn`; failures raise SsiError."""
@@ -38,7 +41,7 @@ class LocalMounts:
             wire.load(Mounts, wire.decode(RECORD.read_bytes())) if RECORD.exists() else Mounts()
         )
 
-    async def run(self, *argv: str, cwd: str = "/") -> str:
+    async def run(self, *argv: str, cwd: str = "/", timeout_s: float | None = PROGRAM_S) -> str:
         """Run a program of the userland as root; return its standard output."""
         output = {"stdout": b"", "stderr": b""}
 
@@ -51,8 +54,8 @@ class LocalMounts:
         running = asyncio.create_task(command.run(start))
         try:
             # Not a plain timeout, which would wait for a program that no signal ends.
-            if not (await asyncio.wait([running], timeout=PROGRAM_S))[0]:
-                raise SsiError(f"{argv[0]} has not ended within {PROGRAM_S:.0f} s")
+            if not (await asyncio.wait([running], timeout=timeout_s))[0]:
+                raise SsiError(f"{argv[0]} has not ended within {timeout_s:.0f} s")
             status = running.result()
         except OSError as error:
             raise SsiError(f"{error.filename}: {error.strerror}") from error
@@ -100,21 +103,19 @@ class LocalMounts:
             kernel.is_shared(path, mounts, targets) for path in paths
         )
 
+    async def check(self, mount: Mount) -> None:
+        """Run fsck on a disk that no other node has mounted."""
+        try:
+            await self.run("sh", "-c", CHECK, mount.kind, mount.source, timeout_s=None)
+        except SsiError as error:
+            raise SsiError(f"fsck has found errors that it cannot correct: {error}") from error
+
     async def mount(self, mount: Mount, *more: str) -> None:
         """Mount a file system, or start to use a swap area."""
         options = ",".join([*more, *(one for one in mount.options.split(",") if one != "nofail")])
         if mount.kind != "swap":
-            await self.run(
-                "mount",
-                "-t",
-                mount.kind,
-                "-o",
-                options or "defaults",
-                "--source",
-                mount.source,
-                "--target",
-                mount.target,
-            )
+            places = "--source", mount.source, "--target", mount.target
+            await self.run("mount", "-t", mount.kind, "-o", options or "defaults", *places)
             return
         device = mount.source
         if not device.startswith("/"):

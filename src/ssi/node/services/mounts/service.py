@@ -15,7 +15,16 @@ from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
-from ssi.node.cluster.state.mounts import MAX_MOUNTS, Mount, PutMount
+from ssi.node.cluster.rpc import FOREVER_S
+from ssi.node.cluster.state.mounts import (
+    MAX_MOUNTS,
+    AddDisk,
+    AssignDisks,
+    Disk,
+    Mount,
+    PutMount,
+    TriedDisk,
+)
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.services.mounts import fstab, kernel
 from ssi.node.services.mounts.local import LocalMounts
@@ -89,6 +98,7 @@ class MountService:
                         level = logging.INFO if line.mount.has("nofail") else logging.WARNING
                         logger.log(level, "/etc/fstab: %s is skipped: %s", _name(line), error)
             await self.local.follow(self._cluster.state.mounts)
+            await self._take_disks()
             DONE.touch()
 
     async def _boot_line(self, line: fstab.Line) -> None:
@@ -99,7 +109,8 @@ class MountService:
         if known := mounts.find(line.mount.target):
             await self.local.add(known)
         elif not (shared := await self.find_shared(line)):
-            await self.mount_own(line)
+            if not (fstab.fails_over(line) and line.mount.target in mounts.unmounted):
+                await self.mount_own(line)
         elif shared.target not in mounts.unmounted:
             await self.publish(shared)
 
@@ -112,9 +123,8 @@ class MountService:
             await self.local.resolve(mount.source, cwd) if fstab.is_bind(mount) else mount.source
         )
         target = await self.local.resolve(mount.target, cwd)
-        return dataclasses.replace(
-            fstab.make_line(source, target, mount.kind, mount.options), nodes=line.nodes
-        )
+        mount = fstab.make_line(source, target, mount.kind, mount.options).mount
+        return dataclasses.replace(line, mount=mount)
 
     async def find_shared(self, line: fstab.Line) -> Mount | None:
         """Return the shared mount that a line asks for; None if the line is for single nodes."""
@@ -134,25 +144,62 @@ class MountService:
 
     async def mount_own(self, line: fstab.Line) -> None:
         """Mount a line for this node, if it is this node's. The caller holds the turn."""
-        node = self._cluster.node
-        if (line.nodes and node not in line.nodes) or await self.local.is_mounted(
-            line.mount.target
-        ):
+        node, mount = self._cluster.node, line.mount
+        if (line.nodes and node not in line.nodes) or await self.local.is_mounted(mount.target):
             return
-        is_cluster_disk = bool(line.nodes and await self.local.identify(line.mount))
-        if node in fstab.choose_nodes(line, is_cluster_disk=is_cluster_disk):
-            await self.local.mount(line.mount)
+        is_cluster_disk = bool(line.nodes and await self.local.identify(mount))
+        if fstab.fails_over(line, is_cluster_disk=is_cluster_disk):
+            adding = AddDisk(Disk(mount, line.nodes, line.checks))
+            mounts = (await self._cluster.commit(adding, timeout_s=COMMIT_S)).mounts
+            disk = mounts.find_disk(mount.source, mount.target)
+            if not disk or not disk.mount.is_like(mount):
+                raise SsiError(f"{mount.target}: the disk or the mount point is in use")
+            if self._holds(disk):
+                await self._mount_disk(disk)
+        elif node in fstab.choose_nodes(line, is_cluster_disk=is_cluster_disk):
+            if line.checks and fstab.is_disk(mount) and not is_cluster_disk:
+                await self.local.check(mount)
+            await self.local.mount(mount)
+
+    def _holds(self, disk: Disk) -> bool:
+        return (disk.holder, disk.boot) == (self._cluster.node, self._cluster.boot)
+
+    async def _mount_disk(self, disk: Disk) -> None:
+        try:
+            if not await self.local.is_mounted(disk.mount.target):
+                if disk.checks:
+                    await self.local.check(disk.mount)
+                await self.local.mount(disk.mount)
+        finally:
+            await self._cluster.commit(TriedDisk(disk), timeout_s=FOREVER_S)
+
+    async def _take_disks(self) -> None:
+        """Mount the disks that come to this node from dead nodes. The caller holds the turn."""
+        state = self._cluster.state
+        if not state.mounts.is_due(state.view, self._cluster.node):
+            return
+        for disk in (await self._cluster.commit(AssignDisks(), timeout_s=FOREVER_S)).mounts.disks:
+            if self._holds(disk) and not disk.is_tried:
+                try:
+                    await self._mount_disk(disk)
+                    logger.info("this node has taken %s over", disk.mount.target)
+                except SsiError as error:
+                    logger.error("this node cannot take %s over: %s", disk.mount.target, error)
 
     async def run(self) -> None:
         """Follow each change of the table, whose author may die before asking; until cancelled."""
         if self._booting and not self._booting.done():
             await self._booting  # so that a cancellation reaches it
+        cluster = self._cluster
         while True:
             async with self.local.turn:
-                followed = (await self._cluster.wait_known()).mounts
+                followed = (await cluster.wait_known()).mounts
+                await self._take_disks()
                 await self.local.follow(followed)
-            while self._cluster.state.mounts == followed:
-                await self._cluster.changes.wait()
+            while (now := cluster.state).mounts == followed:
+                if now.mounts.is_due(now.view, cluster.node):
+                    break
+                await cluster.changes.wait()
 
     @property
     def _has_userland(self) -> bool:

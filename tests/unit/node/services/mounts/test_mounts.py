@@ -6,8 +6,18 @@ from __future__ import annotations
 import pytest
 
 from ssi.common.errors import UsageError
-from ssi.node.cluster.state.mounts import MAX_MOUNTS, Mount, PutMount, RemoveMount
+from ssi.node.cluster.state.mounts import (
+    MAX_MOUNTS,
+    AddDisk,
+    AssignDisks,
+    Disk,
+    Mount,
+    PutMount,
+    RemoveMount,
+    TriedDisk,
+)
 from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.view import Coming
 from ssi.node.services.mounts import kernel
 from ssi.node.services.mounts.fstab import (
     EVERY_NODE,
@@ -18,6 +28,7 @@ from ssi.node.services.mounts.fstab import (
     parse_fstab,
 )
 from ssi.node.services.mounts.words import MOUNT, UMOUNT, parse_words
+from support.operations import apply_all
 
 
 def parse_line(text):
@@ -28,7 +39,8 @@ def parse_line(text):
 def test_fstab_has_escapes_comments_and_openssis_options():
     text = "# a\n\nUUID=1 / ext3 chard,node=1:2 1 1\n"
     text += 'LABEL="x"\t/a\\040b/ ext4 chard,node=4:1-2,ro 0 2 # b'
-    assert parse_fstab(text) == ([Line(Mount("LABEL=x", "/a b", "ext4", "ro"), (4, 1, 2))], [])
+    line = Line(Mount("LABEL=x", "/a b", "ext4", "ro"), (4, 1, 2), checks=True)
+    assert parse_fstab(text) == ([line], [])
 
 
 @pytest.mark.parametrize("text", [
@@ -44,7 +56,7 @@ def test_a_bad_line_is_named_and_the_others_count(text):
 @pytest.mark.parametrize(("text", "nodes"), [
     ("tmpfs /a tmpfs", EVERY_NODE), ("tmpfs /a tmpfs node=3:1", (3, 1)),
     ("/run/a /a none bind", EVERY_NODE), ("//server/a /a cifs", EVERY_NODE),
-    ("UUID=1 /a ext4 node=3:1", (3,)), ("/dev/sdb none swap node=*", EVERY_NODE),
+    ("UUID=1 /a ext4 node=3:1", (3, 1)), ("/dev/sdb none swap node=*", EVERY_NODE),
     ("LABEL=own /a ext4 node=*", EVERY_NODE),
 ])  # fmt: skip
 def test_the_nodes_of_a_line(text, nodes):
@@ -103,6 +115,28 @@ def test_a_path_is_shared_unless_a_mount_of_one_node_has_it():
     assert [one for one in paths if kernel.is_shared(one, mounts, ["/b c", "/d"])] == list(
         paths[:3]
     )
+
+
+def test_a_disk_passes_on_only_when_its_holder_is_dead():
+    def change(state, *operations):
+        return apply_all(*operations, state=state)
+
+    def list_due(state):
+        return [node for node in (1, 2, 3) if state.mounts.is_due(state.view, node)]
+
+    disk = Disk(Mount("/dev/sdb", "/data"), (3, 2))
+    state = apply_all(Coming(1, "a", 1.0), Coming(2, "a", 1.0), AddDisk(disk))
+    assert list_due(state) == [2]
+    elsewhere = Disk(Mount("/dev/sdb", "/other"), (3, 1))
+    state = change(state, Coming(3, "a", 1.0), AddDisk(disk), AddDisk(elsewhere), AssignDisks())
+    (held,) = state.mounts.disks
+    assert (held.holder, held.mount.target) == (2, "/data")
+    state = change(state, TriedDisk(held))
+    assert list_due(state) == []
+    state = change(state, Coming(2, "b", 2.0))
+    assert list_due(state) == [3]
+    assert list_due(change(state, AssignDisks(), TriedDisk(held))) == [3]
+    assert list_due(change(state, RemoveMount("/data"))) == []
 
 
 def test_the_first_mount_on_a_target_stays_and_the_table_is_bounded():
