@@ -100,6 +100,7 @@ fuzz: $(STAMP)
 bench: ALSO = test
 bench: setup
 	bin/ssi build all
+	$(if $(filter localhost,$(or $(ONLY),localhost)),-$(VENV)/bin/python -m bench.older)
 	$(VENV)/bin/python -m bench.table $(ONLY)
 
 test: ALSO = test

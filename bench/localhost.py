@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A connect and a round trip by localhost, to another node and inside one node.
 
-The baselines are the other node's own address, and 127.0.0.2, which never leaves its node.
+The baselines are the other node's own address, and a cluster of an older version (older.py).
 """
 
 from __future__ import annotations
@@ -9,9 +9,13 @@ from __future__ import annotations
 import argparse
 import json
 
+from bench.older import COMMIT, running_older
 from bench.rows import count_rounds, median_ratio, report
 from bench.setting import running
 from ssi.common.addresses import node_address
+from support.clusters import Cluster
+
+LOCALHOST = "127.0.0.1"
 
 SERVE = """
 import socket
@@ -52,36 +56,49 @@ for _ in range(20):
 print(statistics.median(times))
 """
 
-CASES = (
-    ("to another node", 1, node_address(2), "that node's address", 1.5),
-    ("inside one node", 2, "127.0.0.2", "127.0.0.2", 1.05),
-)
-"""The name, the client's node, the baseline's address and name, and the highest ratio."""
+FAR, NEAR = 1.5, 1.05
+"""The highest ratios, to another node and inside one node."""
+
+
+def serve(cluster: Cluster) -> None:
+    """Start the server on node 2; it ends with the cluster."""
+    server = cluster.start_python(2, SERVE)
+    assert server.stdout
+    server.stdout.readline()
+
+
+def ask(cluster: Cluster, node: int, *addresses: str) -> list[list[float]]:
+    """Return the times of a connect and of a round trip, for each address."""
+    times: list[list[float]] = json.loads(cluster.python(node, ASK, *addresses))
+    return times
+
+
+def compare(where: str, baseline: str, rounds: list[list[list[float]]], goal: float) -> list[str]:
+    """Report rounds that each have our times and the baseline's; return the missed goals."""
+    missed = []
+    for index, what in enumerate(("connect", "round trip")):
+        ours, theirs = ([one[side][index] for one in rounds] for side in (0, 1))
+        report(f"{what} by localhost, {where}", "µs", ours, baseline, theirs)
+        if median_ratio(ours, theirs) > goal:
+            missed.append(f"a {what} {where} takes more than {goal} times that of {baseline}")
+    return missed
 
 
 def main() -> None:
-    """Run the rounds on a cluster of two; fail if a ratio misses its goal."""
+    """Run the rounds on two clusters of two; fail if a ratio misses its goal."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=21)
     args = parser.parse_args()
-    missed = []
-    with running(2) as cluster:
-        server = cluster.start_python(2, SERVE)
-        assert server.stdout
-        server.stdout.readline()
-        for where, node, address, baseline, goal in CASES:
-            rounds = [
-                json.loads(cluster.python(node, ASK, "127.0.0.1", address))
-                for _ in count_rounds(args.rounds)
-            ]
-            for index, what in enumerate(("connect", "round trip")):
-                ours, theirs = ([one[side][index] for one in rounds] for side in (0, 1))
-                report(f"{what} by localhost, {where}", "µs", ours, baseline, theirs)
-                if median_ratio(ours, theirs) > goal:
-                    missed.append(f"a {what} {where} takes more than {goal} times the baseline")
+    with running(2) as cluster, running_older(2) as older:
+        serve(cluster)
+        serve(older)
+        far, near = [], []
+        for _ in count_rounds(args.rounds):
+            far.append(ask(cluster, 1, LOCALHOST, node_address(2)))
+            near.append(ask(cluster, 2, LOCALHOST) + ask(older, 2, LOCALHOST))
+        missed = compare("to another node", "that node's address", far, FAR)
+        missed += compare("inside one node", f"version {COMMIT}", near, NEAR)
         print(f"listen() takes {float(cluster.python(2, LISTEN)) * 1e3:.1f} ms")
-        server.kill()
-        server.communicate()
     if missed:
         raise SystemExit("; ".join(missed))
 

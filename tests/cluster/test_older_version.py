@@ -7,12 +7,11 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from ssi.host.paths import TOP
 from support.clusters import Cluster, Images, Ssi, make_home
+from support.history import unpack_commit
 from support.person import Person
 
 FORMAT_1 = "75db9b1"
@@ -56,18 +55,11 @@ kill $!
 
 
 @pytest.fixture
-def older(person: Person, images: Images, tmp_path: Path) -> Iterator[Ssi]:
+def older(person: Person, images: Images) -> Iterator[Ssi]:
     """`ssi` of a person who uses the older version, and has built its images."""
-    if subprocess.run(
-        ["git", "cat-file", "-e", FORMAT_1], cwd=TOP, capture_output=True, check=False
-    ).returncode:
-        pytest.skip(f"the history of this checkout does not reach back to {FORMAT_1}")
     top = person.home / "older"
-    top.mkdir()
-    archive = tmp_path / "older.tar"
-    subprocess.run(["git", "archive", "-o", archive, FORMAT_1], cwd=TOP, check=True)
-    subprocess.run(["tar", "-xf", archive, "-C", top], check=True)
-    (top / ".venv").symlink_to(person.top / ".venv")
+    if not unpack_commit(FORMAT_1, top, person.top / ".venv"):
+        pytest.skip(f"the history of this checkout does not reach back to {FORMAT_1}")
     ssi = Ssi(Person(person.home / "before", top, person.uid), images)
     (ssi.person.home / "run").mkdir(parents=True)
     # Not by the person, who gets no new privileges: a user's build needs newuidmap.
