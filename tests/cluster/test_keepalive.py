@@ -224,6 +224,16 @@ def test_a_program_makes_a_daemon_of_itself(trio: Cluster) -> None:
     assert wait_running(trio, "one")[1] != pid
 
 
+def test_a_program_moves_and_then_makes_a_daemon_of_itself(trio: Cluster) -> None:
+    moves = "import os\nos.system(f'migrate 3 {os.getpid()}')"
+    write(trio, "/usr/local/sbin/daemonized", f"#!/usr/bin/python3\n{moves}\n{DAEMON}")
+    path = configure(trio, "one", path="/usr/local/sbin/daemonized")
+    trio.run(1, "spawndaemon", "-U", "-r", path)
+    wait_until(lambda: slot(trio, "one")["node"] == 3, "the slot follows the daemon")
+    assert wait_running(trio, "one")[0] == 3
+    assert (slot(trio, "one")["errors"], read(trio, STARTS)) == (0, ["one 0"])
+
+
 @pytest.mark.long
 def test_only_what_floats_is_moved(trio: Cluster) -> None:
     register(trio, "pinned", "-F", "1")

@@ -156,6 +156,100 @@ def test_a_service_names_its_successor_and_exits(trio: Cluster) -> None:
     must(trio, "reset-failed heir")
 
 
+NOTES_SIGNALS = """\
+#!/usr/bin/python3
+import os, signal, socket, time
+def note(number, _):
+    print(signal.Signals(number).name, os.uname().nodename, file=open("/tmp/signals", "a"))
+    if number == signal.SIGUSR2 and (heir := os.fork()):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as line:
+            line.sendto(b"MAINPID=%d" % heir, os.environ.get("NOTIFY_SOCKET", "/run/ssi/notify"))
+        os._exit(0)
+for number in signal.SIGHUP, signal.SIGUSR2:
+    signal.signal(number, note)
+if "NOTIFY_SOCKET" not in os.environ and os.fork():
+    os._exit(0)
+print("serves", flush=True)
+while True:
+    time.sleep(1000)
+"""
+
+
+@pytest.mark.parametrize("setting", ["NotifyAccess=main", "Type=forking"])
+def test_a_service_moves_and_replaces_its_main_process_there(trio: Cluster, setting: str) -> None:
+    name = setting.partition("=")[2]
+    trio.write_program(f"/usr/local/bin/{name}", NOTES_SIGNALS)
+    write_unit(trio, f"{name}.service", f"ExecStart={name}", setting)
+    trio.run(2, "rm", "-f", "/tmp/signals")
+    must(trio, f"start {name}")
+    wait_logged(trio, name, "serves")
+    first = show(trio, name, "MainPID")
+    trio.run(3, "migrate", "2", first)
+    assert f"{first} /usr/bin/python3" in must(trio, f"status {name}")
+    must(trio, f"kill -s HUP {name}")
+    wait_until(lambda: read(trio, "/tmp/signals"), "the process has the signal")
+    must(trio, f"kill --kill-whom=main -s USR2 {name}")
+    wait_until(lambda: show(trio, name, "MainPID") != first, "the main process has ended")
+    heir = show(trio, name, "MainPID")
+    assert trio.run(3, "where_pid", heir).strip() == "2"
+    must(trio, f"kill --kill-whom=main -s HUP {name}")
+    wait_until(lambda: len(read(trio, "/tmp/signals")) > 4, "the heir has the signal")
+    assert read(trio, "/tmp/signals") == ["SIGHUP", "node2", "SIGUSR2", "node2", "SIGHUP", "node2"]
+    must(trio, f"stop {name}")
+    assert trio.try_run(3, "pgrep", "-f", f"bin/{name}").out == ""
+    assert show(trio, name, "Result") == "success"
+
+
+def test_an_early_unit_runs_on_each_node(trio: Cluster) -> None:
+    write_unit(
+        trio, "early.service", "Type=oneshot", "RemainAfterExit=yes", "ExecStart=touch /run/early",
+        "[Install]", "WantedBy=sysinit.target",
+    )  # fmt: skip
+    must(trio, "enable --now early")
+    assert len(trio.run(2, "sh", "-c", "ls /cluster/node*/run/early").split()) == 3
+    must(trio, "disable --now early")
+
+
+EDITOR = """\
+#!/bin/sh
+printf '[Service]\\nEnvironment=WORD=new\\n' >"$1"
+"""
+
+
+def test_a_drop_in_by_edit_counts_and_the_journal_has_filters(trio: Cluster) -> None:
+    def journal(*words: str) -> list[str]:
+        return trio.run(3, "journalctl", "-qu", "talks", "-o", "cat", *words).splitlines()
+
+    write_unit(trio, "talks.service", "ExecStartPre=/bin/echo says ${WORD}", SLEEP)
+    must(trio, "try-restart talks")
+    assert control(trio, "is-active talks").status == 3
+    must(trio, "start talks")
+    trio.write_program("/tmp/editor", EDITOR)
+    trio.run(2, "env", "SYSTEMD_EDITOR=/tmp/editor", "systemctl", "edit", "talks")
+    assert control(trio, "edit absent").status == 1
+    following = trio.start(3, "timeout", "60", "journalctl", "-fu", "talks")
+    must(trio, "try-restart talks")
+    assert any(b"says new" in line for line in following.stdout)
+    following.kill()
+    must(trio, "kill -s KILL talks")
+    wait_until(lambda: journal("-p", "err"), "the failure is logged")
+    assert "says new" in {*journal("-b", "--since", "5 min ago")} - {*journal("-p", "err")}
+    assert journal("--until", "yesterday") == []
+    must(trio, "reset-failed talks")
+    must(trio, "revert talks")
+    assert "WORD=new" not in must(trio, "cat talks")
+
+
+def test_a_persistent_timer_makes_up_for_a_missed_time(trio: Cluster) -> None:
+    write_unit(trio, "missed.service", "Type=oneshot", "ExecStart=touch /tmp/missed")
+    write_unit(trio, "missed.timer", "OnCalendar=yearly", "Persistent=yes")
+    stamp = "mkdir -p ${0%/*}; touch -d '2 years ago' $0"
+    trio.run(2, "sh", "-c", stamp, "/var/lib/systemd/timers/stamp-missed.timer")
+    must(trio, "start missed.timer")
+    wait_until(lambda: not trio.try_run(3, "ls", "/tmp/missed").status, "the timer elapses")
+    must(trio, "stop missed.timer")
+
+
 TRIES = """\
 #!/usr/bin/python3
 import json, mmap, os, socket
@@ -240,3 +334,22 @@ def test_the_next_node_goes_on_with_orders_and_timers(trio: Cluster) -> None:
     wait_until(lambda: control(trio, "is-active started").status == 0, "the service is back")
     assert (show(trio, "started", "Nodes"), show(trio, "stopped", "Nodes")) == ("2", "")
     assert read(trio, "/tmp/once") == ["node1"]
+
+
+@pytest.mark.long
+def test_a_service_that_has_moved_comes_back_once(trio: Cluster) -> None:
+    def find() -> list[str]:
+        return trio.try_run(heir, "pgrep", "-xf", "/bin/sleep 1000010").out.split()
+
+    write_unit(trio, "roams.service", "ExecStart=/bin/sleep 1000010")
+    must(trio, "start roams")
+    trio.run(2, "sync")
+    home = int(show(trio, "roams", "Nodes"))
+    (heir,) = {1, 2} - {home}
+    for crashed, starts_on in (3, home), (home, heir):
+        (pid,) = find()
+        trio.run(heir, "migrate", "3", pid)
+        trio.crash(crashed)
+        wait_until(lambda pid=pid: set(find()) - {pid}, "the service is back")
+        assert [trio.run(heir, "where_pid", one) for one in find()] == [f"{starts_on}\n"]
+        trio.restore(1, 2, 3)

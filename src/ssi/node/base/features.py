@@ -13,6 +13,7 @@ from pathlib import Path
 from ssi.common.wire import Value
 from ssi.node.base.libc import syscall
 from ssi.node.base.smallfiles import closing_fd
+from ssi.node.base.usage import read_total
 
 logger = logging.getLogger(__name__)
 
@@ -102,6 +103,10 @@ ALL = (
     Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),
     Feature("waits", Path("/proc/self/wait_left_ns").exists, "a move restarts a sleep"),
     Feature("where", Path("/proc/self/where").exists, "a local process has no /proc/PID/goto"),
+    Feature(
+        "ghosts", lambda: bool(read_total(os.getpid())),
+        "limits and tracers reach a moved process's ghost; usage counts on one node",
+    ),
     Feature("pids", Path("/proc/sys/kernel/pid_first").exists, "ps shows the cluster's helpers"),
 )  # fmt: skip
 

@@ -21,7 +21,7 @@ _MARKED, _FLOATS, _SERVICE, _SESSIONS = 1 << 61, 1 << 60, 1 << 59, 1 << 51
 _NODE_AT, _NODE_MASK = 52, 0x7F
 
 KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
-A_SERVICE = "the process is part of a service (a line of /etc/inittab.ssi moves a service)"
+A_SERVICE = "the process is part of a service that needs its node (/etc/inittab.ssi names the node)"
 
 
 def number_lineage(*parts: object) -> int:

@@ -24,7 +24,7 @@ from ssi.node.daemon.boot import Boot
 from ssi.node.daemon.leave import leave
 from ssi.node.daemon.shared import Shared
 from ssi.node.migration.space import ProcessSpace
-from ssi.node.process.lineages import Lineages
+from ssi.node.process.supervision import Supervisor
 from ssi.node.services.address.service import ClusterAddress
 from ssi.node.services.feed.feed import Feed
 from ssi.node.services.init.services import InitServices
@@ -87,15 +87,17 @@ async def run(  # noqa: PLR0915 - only wiring
         proc = Proc(
             cluster, ics, launcher, space.locator, Control(space.departures, space.obstacles)
         )
-        lineages = Lineages(cluster, space.rpc, space.locator, ics)
-        init = InitServices(cluster, launcher, settings.console, lineages, ics)
+        supervisor = Supervisor(cluster, space.rpc, space.locator, launcher, ics)
+        init = InitServices(cluster, supervisor, settings.console, ics)
         ics.serve(RunCommand.answered_by(partial(run_command, launcher)))
         leveller = Leveller(cluster, ics, space)
         address = ClusterAddress(
             settings, cluster, ics, host, leveller.loads.list_all, space.connections
         )
         local = LocalServer(listener, prepare=lambda: cluster.wait_known(timeout_s=KNOWN_S))
-        serve_applets(local, partial(Invocation, settings, cluster, ics, space, leveller, lineages))
+        serve_applets(
+            local, partial(Invocation, settings, cluster, ics, space, leveller, supervisor)
+        )
         Feed(settings.interface, cluster, ics, space, local)
 
         async def open_node() -> None:

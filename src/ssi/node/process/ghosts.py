@@ -8,6 +8,7 @@ lifecycle/ghost.py decides.
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import errno
 import itertools
@@ -61,6 +62,8 @@ class Ghosts(Driver[Ghost]):
         self._calls: dict[int, tuple[str, bytes]] = {}
         """The ghost's ID and the order, for each order whose result a body waits for."""
         self._results: dict[int, tuple[int, bytes]] = {}
+        self.lost: collections.deque[tuple[int, int]] = collections.deque(maxlen=1000)
+        """The PIDs and start times of the last ghosts whose bodies have died with their nodes."""
         self.listing: set[int] = set()
         """The nodes whose bodies are getting held ghosts. A report must not come before these."""
         self.on_orphan: Callable[[Ghost], object] = lambda _: None
@@ -100,6 +103,7 @@ class Ghosts(Driver[Ghost]):
             case Share(pid=int(pid)):
                 self._porter.share_ghost(ghost.id, pid)
             case Do.EXPLAIN if output:
+                self.lost.append((ghost.pid, ghost.start_time))
                 output.warn(f"onnode: node{ghost.node} was lost\r\n")
             case Do.WAKE | Do.RESUME:
                 wake(ghost.pid, quietly=effect is Do.WAKE)

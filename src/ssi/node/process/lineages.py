@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import logging
 import signal
 from collections.abc import Callable, Mapping, Sequence
@@ -18,6 +17,7 @@ from typing import Annotated
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Pid
 from ssi.node.base.marks import read_inherited, read_mark
+from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import GROUP, SESSION, STATE, THREADS, kill, list_pids, read_stat
 from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.cluster.cluster import Cluster
@@ -32,6 +32,9 @@ logger = logging.getLogger(__name__)
 ARRIVES_S = 20.0
 STEP_S = 0.05
 LONGEST_STEP_S = 1.0
+
+_DIRECT = {0, signal.SIGKILL, signal.SIGSTOP}
+"""A ghost cannot pass these signals on."""
 
 
 class Choice(Record):
@@ -55,10 +58,12 @@ class FindLineage(Request[Sequence[Pid]], kind="lineage-find"):
 
 
 class SignalLineage(Request[Sequence[Pid]], kind="lineage-signal"):
-    """Signal the chosen processes and their ghosts, and name them."""
+    """Name the chosen processes and ghosts, and signal those of which the receiver is the home."""
 
     choice: Choice
     number: Annotated[int, range(signal.NSIG)]
+    visitors: Sequence[Pid] = ()
+    """If given, the signal goes to these processes instead."""
 
 
 def _is_led(pid: int, leader: int) -> bool:
@@ -112,7 +117,18 @@ class Lineages:
 
     async def signal(self, choice: Choice, number: int) -> None:
         """Signal the chosen processes on all nodes."""
-        await self._ask(functools.partial(SignalLineage, number=number), self.everywhere(choice))
+        await self._signal(self.everywhere(choice), number)
+
+    async def _signal(self, choices: Mapping[int, Choice], number: int) -> dict[int, list[int]]:
+        """Send each process the signal once: a ghost passes its signal on to its body."""
+        found = await self._ask(lambda choice: SignalLineage(choice, number), choices)
+        ghostless = [
+            pid for pids in found.values() for pid in pids
+            if pid not in found.get(origin_of(pid), ())
+        ]  # fmt: skip
+        if ghostless and number not in _DIRECT:
+            await self._ask(lambda choice: SignalLineage(choice, number, ghostless), choices)
+        return found
 
     async def end(
         self, choices: Mapping[int, Choice], what: str, *, timeout_s: float, number: int = SIGTERM
@@ -122,7 +138,7 @@ class Lineages:
         The processes get `number`, and SIGKILL after `timeout_s`. `what` names them in the log.
         """
         loop = asyncio.get_running_loop()
-        left = await self._ask(functools.partial(SignalLineage, number=number), choices)
+        left = await self._signal(choices, number)
         if left:
             logger.info("%s: ending its processes, by node: %s", what, left)
         began = loop.time()
@@ -133,7 +149,7 @@ class Lineages:
             waited_s = loop.time() - began
             await asyncio.sleep(min(STEP_S + waited_s / 10, LONGEST_STEP_S) if left else 0)
             number = signal.SIGKILL if loop.time() - began >= timeout_s else 0
-            left = await self._ask(functools.partial(SignalLineage, number=number), choices)
+            left = await self._signal(choices, number)
             empty = 0 if left else empty + 1
 
     async def _ask(
@@ -147,21 +163,29 @@ class Lineages:
             found.update((node, list(pids)) for node, pids in answers.items() if pids)
         return found
 
-    async def _list(self, choice: Choice) -> set[int]:
+    async def list_here(self, choice: Choice) -> set[int]:
+        """Return the chosen processes of this node, including ghosts."""
         if choice.floats:
             # A process has no mark before CRIU has restored its limits.
             arriving = set(self._locator.arriving)
             await wait_until(lambda: not arriving & self._locator.arriving, timeout_s=ARRIVES_S)
         return set(await by_own_thread(lambda: list_chosen(choice)))
 
+    async def list_running(self, choice: Choice) -> list[int]:
+        """Return the chosen processes that run on this node."""
+        return sorted(await self.list_here(choice) - self._locator.hidden)
+
     async def _answer_find(self, request: FindLineage, _: Call) -> list[int]:
-        return sorted(await self._list(request.choice) - self._locator.hidden)
+        return await self.list_running(request.choice)
 
     async def _answer_signal(self, request: SignalLineage, _: Call) -> list[int]:
         # A ghost counts: its body may not have started yet. Stand-ins and pagers end by themselves.
-        found = await self._list(request.choice)
+        found = await self.list_here(request.choice)
         pids = found - (self._locator.hidden - self._locator.ghosts.pids)
-        for pid in pids if request.number else ():
+        meant = request.visitors or [
+            pid for pid in pids if request.number in _DIRECT or origin_of(pid) == self._cluster.node
+        ]
+        for pid in pids.intersection(meant) if request.number else ():
             kill(pid, request.number)
             if request.number != signal.SIGSTOP:
                 kill(pid, signal.SIGCONT)  # a stopped process could not react

@@ -2,8 +2,9 @@
 """The service supervisor: units, keepalive and inittab.ssi run their processes through it.
 
 This supervisor starts a process with the mark of its lineage, and follows the lineage's main
-process, whether the launcher is its parent or a daemon has replaced it. All state is in the
-launcher and in the marks, so a new ssid goes on where the last one was killed.
+process: a child of the launcher, or a successor that a daemon has forked on any node. A process
+that has moved is followed by its ghost. All state is in the launcher and in the marks, so a new
+ssid goes on where the last one was killed.
 """
 
 from __future__ import annotations
@@ -14,11 +15,14 @@ import fcntl
 import os
 import signal
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Annotated
 
-from ssi.common.wire import Record
+from ssi.common.errors import NodeLost
+from ssi.common.wire import Natural, Record
 from ssi.node.base.libc import LIBC
 from ssi.node.base.marks import Mark, make_limits
+from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import (
     EXIT_CODE,
     PARENT,
@@ -31,7 +35,12 @@ from ssi.node.base.processes import (
 )
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
-from ssi.node.process.lineages import Choice, Lineages, list_chosen
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import FOREVER_S, Rpc
+from ssi.node.process.lineages import Choice, Lineages
+from ssi.node.process.location import Locator
 from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import SYSROOT
 
@@ -43,21 +52,56 @@ _INFO = struct.Struct("=Q52xi")
 
 
 class Process(Record):
-    """A process of this node; `key` names the launcher's job, if the launcher is its parent."""
+    """A process or its ghost; `key` names the launcher's job, if the launcher is its parent."""
 
     pid: int = 0
     start_time: int = 0
     key: str = ""
+    node: Natural = 0
+    """The node that has the process; 0 is the reader's node."""
 
 
-def _find_daemon(choice: Choice) -> int | None:
+class End(Record):
+    """How a process has ended."""
+
+    code: int | None = None
+    """The exit status: negative for a signal, None if unknown."""
+    is_lost: bool = False
+    """Whether the process has died with another node."""
+
+
+class FindMain(Request[Process | None], kind="main-find"):
+    """Name the chosen process `pid`; without a PID, the oldest whose parent is not chosen."""
+
+    choice: Choice
+    pid: Natural
+
+
+class WaitMain(Request[End], kind="main-wait"):
+    """Answer when the process has ended."""
+
+    process: Process
+
+
+class SignalMain(Request[None], kind="main-signal"):
+    """Signal the process, or the group that it leads."""
+
+    process: Process
+    number: Annotated[int, range(signal.NSIG)]
+    group: bool
+
+
+def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> int:
     lineage = {}
-    for pid in list_chosen(choice):
+    for pid in pids:
         with contextlib.suppress(OSError):
-            if pid != choice.leader and not is_ending(pid):
+            if not is_ending(pid):
                 lineage[pid] = read_stat(pid)
-    eldest = [pid for pid, fields in lineage.items() if int(fields[PARENT]) not in lineage]
-    return min(eldest, key=lambda pid: int(lineage[pid][START]), default=None)
+    found = (
+        pid for pid, fields in lineage.items()
+        if pid not in skipped and (pid == wanted if wanted else int(fields[PARENT]) not in lineage)
+    )  # fmt: skip
+    return min(found, key=lambda pid: int(lineage[pid][START]), default=0)
 
 
 def _read_exit(process: Process, pidfd: int) -> int | None:
@@ -80,9 +124,37 @@ def _sync_root() -> None:
 class Supervisor:
     """Starts, follows and stops the processes of this node's services."""
 
-    def __init__(self, launcher: Launcher, lineages: Lineages) -> None:
+    def __init__(
+        self, cluster: Cluster, rpc: Rpc, locator: Locator, launcher: Launcher, ics: Ics
+    ) -> None:
         self.launcher = launcher
-        self.lineages = lineages
+        self.rpc = rpc
+        self.lineages = Lineages(cluster, rpc, locator, ics)
+        self._cluster = cluster
+        self._locator = locator
+        ics.serve(
+            FindMain.answered_by(self._answer_find), WaitMain.answered_by(self._answer_wait),
+            SignalMain.answered_by(self._answer_signal),
+        )  # fmt: skip
+
+    async def wait_disks(self) -> None:
+        """Wait until this node has mounted the disks that it takes over from a dead node."""
+        cluster = self._cluster
+        await cluster.changes.wait_for(
+            lambda: not cluster.state.mounts.is_due(cluster.state.view, cluster.node)
+        )
+
+    async def clear(
+        self, choice: Choice, what: str, *, timeout_s: float, keeps_own: bool = True
+    ) -> None:
+        """End the processes that an earlier run of a lineage has left on any node.
+
+        With `keeps_own`, the processes stay that this node has started and still has.
+        """
+        choices, node = self.lineages.everywhere(choice), self._cluster.node
+        if keeps_own:
+            choices[node] = dataclasses.replace(choice, spared=(*choice.spared, node))
+        await self.lineages.end(choices, what, timeout_s=timeout_s)
 
     async def start(
         self, key: str, program: Program, fds: Sequence[int], mark: Mark | None = None,
@@ -96,8 +168,19 @@ class Supervisor:
         pid = await self.launcher.start(key, program, fds)
         return Process(pid, find_start(pid), key)
 
-    async def wait(self, process: Process) -> int | None:
-        """Return a process's exit status at its end: negative for a signal, None if unknown."""
+    async def wait(self, process: Process) -> End:
+        """Return when a process has ended."""
+        if process.node not in {0, self._cluster.node}:
+            with contextlib.suppress(NodeLost):
+                return await self.rpc.ask(process.node, WaitMain(process), timeout_s=FOREVER_S)
+            return End(is_lost=True)
+        code = await self._wait_here(process)
+        return End(code, (process.pid, process.start_time) in self._locator.ghosts.lost)
+
+    async def _answer_wait(self, request: WaitMain, _: Call) -> End:
+        return await self.wait(request.process)
+
+    async def _wait_here(self, process: Process) -> int | None:
         await self.launcher.wait_connected()
         job = self.launcher.job_of(process.key)
         if job and job[0] == process.pid:
@@ -112,9 +195,23 @@ class Supervisor:
                 return None if ended is None else os.waitstatus_to_exitcode(ended)
         return None
 
-    async def find_daemon(self, choice: Choice) -> int | None:
-        """Return the lineage's oldest process whose parent is outside the lineage."""
-        return await by_own_thread(lambda: _find_daemon(choice))
+    async def find_main(self, choice: Choice, pid: int = 0) -> Process | None:
+        """Return process `pid` of a lineage, or else its oldest process with a parent outside."""
+        request = FindMain(choice, pid)
+        if (found := await self._answer_find(request)) or not choice.floats:
+            return found
+        answers = await self.rpc.ask_all(self.lineages.everywhere(choice), request)
+        return next(filter(None, answers.values()), None)
+
+    async def _answer_find(self, request: FindMain, _: Call | None = None) -> Process | None:
+        pids, node = await self.lineages.list_here(request.choice), self._cluster.node
+        pids.discard(request.choice.leader)
+        # The ghost at home counts for a process that has moved.
+        locator = self._locator
+        homes = {one.pid for one in locator.ghosts if one.body_node and origin_of(one.pid) == node}
+        skipped = (locator.hidden | {body.pid for body in locator.bodies.all}) - homes
+        pid = await by_own_thread(lambda: _find_main(pids, skipped, request.pid))
+        return Process(pid, find_start(pid), node=node) if pid else None
 
     async def stop(
         self, process: Process, number: int, *, timeout_s: float | None, group: bool = True
@@ -123,22 +220,28 @@ class Supervisor:
 
         With `group`, the signals also reach the group that the process leads.
         """
-        self.signal(process, number, group=group)
-        self.signal(process, signal.SIGCONT, group=group)  # a stopped process could not react
+        await self.signal(process, number, group=group)
+        await self.signal(process, signal.SIGCONT, group=group)  # a stopped process could not react
         if await wait_at_most(timeout_s, self.wait(process)):
             return True
-        self.signal(process, signal.SIGKILL, group=group)
+        await self.signal(process, signal.SIGKILL, group=group)
         await self.wait(process)
         return False
 
-    def signal(self, process: Process, number: int, *, group: bool = False) -> None:
+    async def signal(self, process: Process, number: int, *, group: bool = False) -> None:
         """Signal a process, unless it has ended."""
+        if process.node not in {0, self._cluster.node}:
+            await self.rpc.tell(process.node, SignalMain(process, number, group))
+            return
         pid = process.pid
         with contextlib.suppress(ProcessLookupError):
             if pid and find_start(pid) == process.start_time:
                 leads = group and os.getpgid(pid) == pid
                 send: Callable[[int, int], None] = os.killpg if leads else os.kill
                 send(pid, number)
+
+    async def _answer_signal(self, request: SignalMain, _: Call) -> None:
+        await self.signal(request.process, request.number, group=request.group)
 
     async def sync(self) -> None:
         """Write this node's changes to the disk, before another node learns that a job has run."""

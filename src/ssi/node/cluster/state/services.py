@@ -56,6 +56,8 @@ class Links(Record):
     """The unit stops and restarts with these."""
     beside: str = ""
     """A socket runs on the nodes of this service."""
+    is_early: bool = False
+    """Whether the unit prepares a node: it runs on each node, before the other units."""
 
 
 class Order(Record):

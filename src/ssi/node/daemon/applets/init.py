@@ -20,7 +20,6 @@ from ssi.node.daemon.applets.command import (
     check_root,
     command,
 )
-from ssi.node.process.supervision import Supervisor
 from ssi.node.services.init.inittab import FILE, propose_inittab, read_inittab
 from ssi.node.services.units.orders import propose_enabled
 
@@ -157,9 +156,7 @@ async def _telinit(call: Invocation) -> int:
         for fault in inittab.faults:
             await call.output.error(f"/{FILE}: {fault}\n")
         propose_inittab(call.cluster, inittab)
-        await propose_enabled(
-            call.cluster, Supervisor(call.space.launcher, call.lineages), strict=True
-        )
+        await propose_enabled(call.cluster, call.supervisor, strict=True)
         return 1 if inittab.faults else 0
     if level in LEVEL_MEANS:
         await _plan(call, LEVEL_MEANS[level], time.time(), "")

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from ssi.common.nodes import fold_nodes
 from ssi.node.daemon.applets.command import Invocation, Parser, check_root, command
-from ssi.node.process.supervision import Supervisor
 from ssi.node.services.units.catalog import Catalog, complete_name
 from ssi.node.services.units.execution import name_user
 from ssi.node.services.units.orders import propose_enabled
@@ -27,9 +26,7 @@ def _add_arguments(parser: Parser) -> None:
 async def _servicenodes(call: Invocation) -> int:
     if not call.options.name:
         check_root(call.request.uid, "speak to init")
-        await propose_enabled(
-            call.cluster, Supervisor(call.space.launcher, call.lineages), strict=False
-        )
+        await propose_enabled(call.cluster, call.supervisor, strict=False)
         return 0
     name = complete_name(call.options.name)
     if call.options.account:

@@ -17,7 +17,6 @@ from ssi.node.cluster.rpc import FOREVER_S
 from ssi.node.cluster.state.services import Active, Verb, is_unit_name
 from ssi.node.daemon.applets.command import Invocation, Parser, applet
 from ssi.node.daemon.applets.journalctl import may_read_logs, read_journal
-from ssi.node.process.supervision import Supervisor
 from ssi.node.services.units import orders, plan
 from ssi.node.services.units.catalog import Catalog, complete_name, is_reached
 from ssi.node.services.units.manager import ControlUnit, ShowUnit
@@ -215,7 +214,7 @@ async def _reset_failed(call: Invocation) -> int:
 
 
 async def _reread(call: Invocation) -> int:
-    await orders.generate(Supervisor(call.space.launcher, call.lineages))
+    await orders.generate(call.supervisor)
     await _control(call, call.view.members, ControlUnit("", "reread"))
     return 0
 

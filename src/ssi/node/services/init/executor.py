@@ -13,7 +13,8 @@ from ssi.common.changes import Changes
 from ssi.node.base.marks import Mark
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.init import Ran
-from ssi.node.process.lineages import Choice, Lineages
+from ssi.node.process.lineages import Choice
+from ssi.node.process.supervision import Supervisor
 from ssi.node.services.init.jobs import TERM_S, Jobs
 from ssi.node.services.init.plan import Task, lineage_of, list_lasting, list_tasks
 
@@ -43,12 +44,12 @@ class _Run:
 class Executor:
     """Follows the plan."""
 
-    def __init__(self, cluster: Cluster, jobs: Jobs, lineages: Lineages) -> None:
+    def __init__(self, cluster: Cluster, jobs: Jobs, supervisor: Supervisor) -> None:
         self.changes = Changes()
         """Notified when a job has ended, and when the replicated state has changed."""
         self._cluster = cluster
         self._jobs = jobs
-        self._lineages = lineages
+        self._supervisor = supervisor
         self._runs: dict[str, _Run] = {}
         self._closed = False
         cluster.on_change.append(lambda *_: self.changes.notify())
@@ -125,9 +126,8 @@ class Executor:
         meant = (node for node in view.members if entry.is_for(node, view.init_node))
         others = tuple(node for node in meant if node != self._cluster.node)
         choice = Choice(lineage_of(entry.id), floats=True, spared=others)
-        here = dataclasses.replace(choice, spared=(*others, self._cluster.node))
-        choices = {**self._lineages.everywhere(choice), self._cluster.node: here}
-        await self._lineages.end(choices, f"entry {entry.id}", timeout_s=TERM_S)
+        await self._supervisor.clear(choice, f"entry {entry.id}", timeout_s=TERM_S)
+        await self._supervisor.wait_disks()
 
     async def _stop(self, key: str, run: _Run) -> None:
         if run.running:

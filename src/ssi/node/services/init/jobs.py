@@ -85,9 +85,9 @@ class Jobs:
 
         Cancellation leaves the job alone.
         """
-        code = await self._supervisor.wait(await self._start(key, Program(argv, environment), mark))
+        end = await self._supervisor.wait(await self._start(key, Program(argv, environment), mark))
         await self._supervisor.sync()
-        status = LOST if code is None else code
+        status = LOST if end.code is None else end.code
         return status if status >= 0 else 128 - status
 
     async def run_script(

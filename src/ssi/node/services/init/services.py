@@ -8,7 +8,6 @@ import asyncio
 from ssi.node.base.health import auto_restart
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
-from ssi.node.process.lineages import Lineages
 from ssi.node.process.supervision import Supervisor
 from ssi.node.services.init.events import follow_events, follow_keys
 from ssi.node.services.init.executor import Executor
@@ -17,22 +16,18 @@ from ssi.node.services.init.jobs import Jobs
 from ssi.node.services.keepalive import executor as keepalive
 from ssi.node.services.keepalive.record import keep_record
 from ssi.node.services.units.manager import Manager
-from ssi.node.userland.launcher import Launcher
 
 
 class InitServices:
     """Entries, units, events, keys and keepalive; ShutdownDriver waits for `executor`."""
 
-    def __init__(
-        self, cluster: Cluster, launcher: Launcher, console: str, lineages: Lineages, ics: Ics
-    ) -> None:
+    def __init__(self, cluster: Cluster, supervisor: Supervisor, console: str, ics: Ics) -> None:
         self._cluster = cluster
-        self._lineages = lineages
-        self._supervisor = Supervisor(launcher, lineages)
+        self._supervisor = supervisor
         self._units = Manager(cluster, self._supervisor, ics)
         self._running_units: asyncio.Task[None] | None = None
         self._jobs = Jobs(cluster, self._supervisor, console)
-        self.executor = Executor(cluster, self._jobs, lineages)
+        self.executor = Executor(cluster, self._jobs, supervisor)
         self._keepalive = keepalive.Executor(cluster, self._supervisor)
 
     async def run(self) -> None:
@@ -47,7 +42,7 @@ class InitServices:
             )
             group.create_task(auto_restart("ctrl-alt-del", lambda: follow_keys(cluster, jobs)))
             group.create_task(self._keepalive.run())
-            group.create_task(keepalive.decide(cluster, self._lineages))
+            group.create_task(keepalive.decide(cluster, self._supervisor.lineages))
             group.create_task(auto_restart("keepalive's record", lambda: keep_record(cluster)))
 
     async def close(self) -> None:

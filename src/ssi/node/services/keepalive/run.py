@@ -154,13 +154,18 @@ class Run:
         if job := self._launcher.job_of(self._key):
             self._note(job[0], SlotState.OK)
             return None
-        # Processes of a former run may have outlived that run's node.
-        await self._end_lineage(program)
+        await self._unless_closed(self._clear(program))
         try:
             return await self._start(program)
         except (OSError, SsiError) as error:
             logger.error("slot %d: %s: %s", slot.number, program.path, error)
             return CANNOT_START
+
+    async def _clear(self, program: Program) -> None:
+        await self._supervisor.clear(
+            self._choice, program.path, timeout_s=program.term_wait_s, keeps_own=False
+        )
+        await self._supervisor.wait_disks()
 
     async def _start(self, program: Program) -> int | None:
         # The root lets its users wait while it recovers a dead node's locks. Use the userland's
@@ -236,17 +241,20 @@ class Run:
             may_continue = status == 0 or self._state is SlotState.DAEMONIZE
             if not may_continue or self._wanted_end or time.monotonic() > until:
                 return status
-            heir = await self._supervisor.find_daemon(self._local_choice)
+            heir = await self._unless_closed(self._supervisor.find_main(self._local_choice))
             if heir is None:
                 return status
-            self._note(heir, SlotState.DAEMONIZE)
+            if heir.node != self._cluster.node:
+                self._note(heir.pid, SlotState.OK)
+                return UNKNOWN  # the slot follows the heir to its node
+            self._note(heir.pid, SlotState.DAEMONIZE)
 
     async def _has_settled(self) -> bool:
         """Return whether the present process is the daemon, and not an intermediate process."""
         return not await wait_at_most(SETTLES_S, self._wait_process())
 
     async def _wait_process(self) -> int:
-        code = await self._supervisor.wait(self._process)
+        code = (await self._supervisor.wait(self._process)).code
         job = self._launcher.job_of(self._key)
         # Another parent's child ends here too when it moves.
         if code is None or not job or job[0] != self._pid:

@@ -28,6 +28,9 @@ LEVELS = "2345"
 BOOT = ("default", "multi-user", "graphical", "basic", "sockets", "timers")
 """A boot starts the units that these targets want."""
 
+EARLY = "etc/systemd/system/sysinit.target.wants"
+"""The early units. systemd's own, which the ramdisk replaces, have their links in /usr."""
+
 REACHED = (
     *BOOT, "sysinit", "paths", "slices", "swap", "network*", "local-fs*", "remote-*", "nss-*",
     "time-*", "syslog", "rpcbind", "getty*", "cryptsetup*", "mail-transport-agent",
@@ -38,6 +41,7 @@ OF_NODE = (
     "systemd-*", "getty*", "serial-getty@*", "user@*", "udev*", "kmod*", "modprobe@*", "iscsid.*",
     "open-iscsi.*", "multipath*", "dm-event.*", "lvm2-*", "mdadm*", "mdcheck*", "mdmonitor*",
     "e2scrub*", "networking.*", "shutdown.target", "umount.target", "rescue.*", "emergency.*",
+    "blk-availability.*",
 )  # fmt: skip
 """Units whose work the ramdisk does, and that would disturb it."""
 
@@ -229,7 +233,12 @@ class Catalog:
             tuple(after), (*self.list_related(unit, "Before"), *filter(None, [beside])),
             tuple(self.list_related(unit, "Requires", "BindsTo", "Requisite")),
             tuple(self.list_related(unit, "Requires", "BindsTo", "PartOf")), beside,
+            unit.name in self._early,
         )  # fmt: skip
+
+    @functools.cached_property
+    def _early(self) -> list[str]:
+        return [self.resolve(link) for link in _list(self._root / EARLY)]
 
     def describe_file(self, unit: Unit) -> str:
         """Return systemd's UnitFileState."""
@@ -247,7 +256,8 @@ class Catalog:
             link for target in BOOT for how in ("wants", "requires")
             for link in self._list_linked(f"{target}.target", how)
         )  # fmt: skip
-        enabled = dict.fromkeys(self.pull(filter(is_run, map(self.resolve, linked))), LEVELS)
+        wanted = [*self._early, *map(self.resolve, linked)]
+        enabled = dict.fromkeys(self.pull(filter(is_run, wanted)), LEVELS)
         for level in LEVELS:
             for link in _list(self._root / f"etc/rc{level}.d"):
                 name = complete_name(link[3:])

@@ -341,6 +341,13 @@ def on_main_ended(unit: Unit, status: Status, now: float, code: int | None) -> S
     return _enter(unit, status, Phase.RUNNING, now) if status.phase in UP else status
 
 
+def on_main_lost(unit: Unit, status: Status, now: float) -> Status:
+    """The main process has died with the node to which it had moved. Restart= does not count."""
+    status = replace(status, main=0, code=-signal.SIGKILL, again=status.wanted)
+    reason = "the main process has died with its node"
+    return _stop(unit, _fail(status, "signal", reason), now)
+
+
 def on_notice(unit: Unit, status: Status, now: float, key: str, value: str) -> Status:
     """The service has sent a line of sd_notify(3)."""
     if key == "STATUS":

@@ -9,7 +9,6 @@ import functools
 import logging
 import os
 import secrets
-import socket
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Literal
@@ -18,18 +17,18 @@ from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.node.base.smallfiles import PARTIAL
-from ssi.node.base.waiting import by_own_thread, wait_readable
+from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.state.services import BY_BOOT, Order, Report, Reported, Verb
 from ssi.node.cluster.state.state import State
-from ssi.node.process.lineages import list_chosen
+from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import Supervisor
 from ssi.node.services.units import lifecycle, plan, triggers
 from ssi.node.services.units.commands import LOGGER, Sockets
 from ssi.node.services.units.lifecycle import DOWN, UP, Phase
-from ssi.node.services.units.notices import NoticeSocket
+from ssi.node.services.units.notices import Notice, Notices
 from ssi.node.services.units.runner import SAVED, Run, Runner
 from ssi.node.services.units.unit import Unit
 
@@ -62,9 +61,15 @@ class ControlUnit(Request[None], kind="unit-control"):
     waits: bool = True
 
 
-def _list_processes(runner: Runner) -> list[tuple[int, str]]:
+class ListProcesses(Request[Sequence[tuple[int, str]]], kind="unit-processes"):
+    """Asks for the PIDs and command lines of a unit's processes that run on a node."""
+
+    choice: Choice
+
+
+def _read_commands(pids: Sequence[int]) -> list[tuple[int, str]]:
     found = []
-    for pid in sorted(list_chosen(runner.choice))[:MOST_SHOWN]:
+    for pid in pids[:MOST_SHOWN]:
         with contextlib.suppress(OSError):
             words = Path(f"/proc/{pid}/cmdline").read_bytes()[:200]
             found.append((pid, words.replace(b"\0", b" ").decode(errors="replace").strip()))
@@ -82,13 +87,14 @@ class Manager:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._reported: dict[str, Report] = {}
         self._group: asyncio.TaskGroup | None = None
-        self._notices: NoticeSocket | None = None
+        self._notices = Notices(supervisor, ics, self._take_notice)
         self._first_serial = 0
         self._seen: tuple[object, ...] = ()
         cluster.on_change.append(self._on_change)
         ics.serve(
-            ShowUnit.answered_by(self._answer_show), ControlUnit.answered_by(self._answer_control)
-        )
+            ShowUnit.answered_by(self._answer_show), ControlUnit.answered_by(self._answer_control),
+            ListProcesses.answered_by(self._answer_list),
+        )  # fmt: skip
 
     def _on_change(self, _before: State, now: State) -> None:
         seen = now.view, now.init, now.services, self._cluster.known is None
@@ -109,8 +115,8 @@ class Manager:
             for path in SAVED.iterdir():
                 if path.suffix != PARTIAL:
                     self._add(wire.load(Run, wire.decode(path.read_bytes()))).take_sockets()
-            self._notices = NoticeSocket(self._supervisor.launcher)
-            group.create_task(self._take_notices(self._notices.line))
+            self._notices.open()
+            group.create_task(self._notices.run())
             while True:
                 state = await self._cluster.wait_known()
                 self._reconcile(state)
@@ -125,12 +131,7 @@ class Manager:
     def _add(self, run: Run) -> Runner:
         assert self._group
         runner = Runner(
-            run,
-            self._cluster,
-            self._supervisor,
-            self._changes,
-            self._list_sockets,
-            self._read_notices,
+            run, self._cluster, self._supervisor, self._changes, self._list_sockets, self._notices
         )
         self._runners[runner.name] = runner
         self._tasks[runner.name] = self._group.create_task(self._follow(runner))
@@ -211,20 +212,15 @@ class Manager:
 
     # -- sd_notify ---------------------------------------------------------------------------------
 
-    def _read_notices(self) -> None:
-        for pid, text in self._notices.read() if self._notices else ():
-            for runner in self._runners.values():
-                runner.take_notice(pid, text)
-
-    async def _take_notices(self, line: socket.socket) -> None:
-        while True:
-            await wait_readable(line.fileno())
-            # A command may notify before the launcher has reported its start.
-            await self._changes.wait_within(1, lambda: not any(
-                lifecycle.is_main(one.run.unit, one.status) and not one.status.main
-                for one in self._runners.values()
-            ))  # fmt: skip
-            self._read_notices()
+    async def _take_notice(self, notice: Notice) -> None:
+        await self._changes.wait_within(AGAIN_S, lambda: self._group is not None)
+        # A command may notify before the launcher has reported its start.
+        await self._changes.wait_within(1, lambda: not any(
+            lifecycle.is_main(one.run.unit, one.status) and not one.status.main
+            for one in self._runners.values()
+        ))  # fmt: skip
+        for runner in self._runners.values():
+            runner.take_notice(notice)
 
     # -- requests of systemctl ---------------------------------------------------------------------
 
@@ -233,10 +229,17 @@ class Manager:
         runner = self._runners.get(request.name)
         if runner is None:
             return None
-        lists = request.with_processes and runner.status.phase not in DOWN
-        return Shown(
-            runner.run, await by_own_thread(lambda: _list_processes(runner)) if lists else ()
-        )
+        if not request.with_processes or runner.status.phase in DOWN:
+            return Shown(runner.run)
+        is_once = plan.runs_once(self._cluster.state, runner.name)
+        nodes = self._cluster.state.view.members if is_once else [self._cluster.node]
+        answers = await self._supervisor.rpc.ask_all(nodes, ListProcesses(runner.choice))
+        found = sorted(one for some in answers.values() for one in some)
+        return Shown(runner.run, found[:MOST_SHOWN])
+
+    async def _answer_list(self, request: ListProcesses, _: Call) -> list[tuple[int, str]]:
+        pids = await self._supervisor.lineages.list_running(request.choice)
+        return await by_own_thread(lambda: _read_commands(pids))
 
     async def _answer_control(self, request: ControlUnit, _: Call) -> None:
         await self._changes.wait_within(AGAIN_S, lambda: self._group is not None)
@@ -249,6 +252,6 @@ class Manager:
                 with contextlib.suppress(OSError):
                     await runner.reread()
             elif request.action == "kill-main":
-                self._supervisor.signal(runner.run.main, request.number)
+                await self._supervisor.signal(runner.run.main, request.number)
             elif request.action == "kill":
                 await self._supervisor.lineages.signal(runner.choice, request.number)

@@ -1,21 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The socket on which services send the messages of sd_notify(3)."""
+"""The messages of sd_notify(3), which go from their sender's node to their unit's node."""
 
 from __future__ import annotations
 
 import array
+import asyncio
 import contextlib
+import dataclasses
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 
+from ssi.common.wire import Natural
+from ssi.node.base.marks import Mark, read_inherited
+from ssi.node.base.processes import find_start, is_ending
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import close_by_thread
-from ssi.node.userland.launcher import Launcher
+from ssi.node.base.waiting import close_by_thread, wait_readable
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.process.supervision import Process, Supervisor
 
-PATH = "/run/ssi/notify"
+NOTIFY_SOCKET = "/run/ssi/notify"
 """The socket's name in the userland."""
 
 _OWN_PATH, _KEY = Path("/run/ssi/public/notify"), "notify"
@@ -23,30 +30,103 @@ _CREDENTIALS = struct.Struct("=iII")
 _NOTICE_BYTES, _CONTROL_BYTES, _AT_ONCE = 4096, 2048, 100
 
 
-class NoticeSocket:
+class Notice(Request[None], kind="unit-notice"):
+    """A message, with the lineages of its sender and of the process that MAINPID= names."""
+
+    pid: Natural
+    values: Mapping[str, str]
+    lineage: Natural = 0
+    heir: Process = Process()
+    heir_lineage: Natural = 0
+
+
+class SendNotices(Request[None], kind="unit-notices"):
+    """Answer when the messages that wait have reached their units."""
+
+
+def _read_mark(pid: int) -> Mark | None:
+    with contextlib.suppress(OSError):
+        return read_inherited(pid) if pid else None
+    return None
+
+
+def _describe(pid: int, text: str, here: int) -> tuple[int, Notice]:
+    """Return the node of a message's unit, and the notice."""
+    values = dict(line.split("=", 1) for line in text.split("\n") if "=" in line)
+    named = values.pop("MAINPID", "")[:9]
+    main = int(named) if named.isdecimal() else 0
+    sender, heir = _read_mark(pid), _read_mark(main)
+    notice = Notice(pid, values, sender.lineage if sender else 0)
+    if heir and not is_ending(main):
+        process = Process(main, find_start(main), node=here)
+        notice = dataclasses.replace(notice, heir=process, heir_lineage=heir.lineage)
+    mark = sender or heir  # a sender that names its successor may have ended
+    return mark.node if mark and mark.service and mark.floats else here, notice
+
+
+class Notices:
     """The launcher keeps the socket, so that a message waits for the next ssid."""
 
-    def __init__(self, launcher: Launcher) -> None:
+    def __init__(
+        self, supervisor: Supervisor, ics: Ics, take: Callable[[Notice], Awaitable[None]]
+    ) -> None:
+        self._launcher = supervisor.launcher
+        self._rpc = supervisor.rpc
+        self._take = take
+        self._line: socket.socket | None = None
+        self._in_order = asyncio.Lock()
         self._closing = Tasks()
-        if _KEY in launcher.kept:
-            self.line = socket.socket(fileno=launcher.kept.pop(_KEY))
-            return
-        self.line = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        self.line.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-        _OWN_PATH.unlink(missing_ok=True)
-        self.line.bind(os.fspath(_OWN_PATH))
-        _OWN_PATH.chmod(0o666)
-        launcher.keep(_KEY, self.line.fileno())
+        ics.serve(
+            Notice.answered_by(self._answer_notice), SendNotices.answered_by(self._answer_send)
+        )
 
-    def read(self) -> Iterator[tuple[int, str]]:
-        """Yield the sender and the text of each message that waits."""
+    def open(self) -> None:
+        """Make the socket, or take it over from the launcher."""
+        if _KEY in self._launcher.kept:
+            self._line = socket.socket(fileno=self._launcher.kept.pop(_KEY))
+            return
+        self._line = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self._line.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        _OWN_PATH.unlink(missing_ok=True)
+        self._line.bind(os.fspath(_OWN_PATH))
+        _OWN_PATH.chmod(0o666)
+        self._launcher.keep(_KEY, self._line.fileno())
+
+    async def run(self) -> None:
+        """Deliver each message, until cancelled."""
+        assert self._line
+        while True:
+            await wait_readable(self._line.fileno())
+            await self._deliver()
+
+    async def collect(self, *, everywhere: bool) -> None:
+        """Return when the messages that were sent before have reached their units."""
+        # A message may replace the caller's main process, which cancels the caller.
+        await asyncio.shield(self._deliver())
+        if everywhere:
+            await self._rpc.ask_all(self._rpc.others, SendNotices())
+
+    async def _deliver(self) -> None:
+        async with self._in_order:
+            for node, notice in list(self._read()):
+                is_local = node == self._rpc.node
+                await (self._take(notice) if is_local else self._rpc.tell(node, notice))
+
+    async def _answer_notice(self, notice: Notice, _: Call) -> None:
+        await self._take(notice)
+
+    async def _answer_send(self, _request: SendNotices, _: Call) -> None:
+        await asyncio.shield(self._deliver())
+
+    def _read(self) -> Iterator[tuple[int, Notice]]:
         flags = socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT
         with contextlib.suppress(BlockingIOError):
-            for _ in range(_AT_ONCE):
-                data, parts, _, _ = self.line.recvmsg(_NOTICE_BYTES, _CONTROL_BYTES, flags)
+            for _ in range(_AT_ONCE if self._line else 0):
+                assert self._line
+                data, parts, _, _ = self._line.recvmsg(_NOTICE_BYTES, _CONTROL_BYTES, flags)
                 given = {kind: part for _, kind, part in parts}
                 pid = _CREDENTIALS.unpack(given[socket.SCM_CREDENTIALS])[0]
-                yield pid, data.decode(errors="replace")
+                yield _describe(pid, data.decode(errors="replace"), self._rpc.node)
                 # sd_notify_barrier waits for this close. Another descriptor's close may block.
                 for fd in array.array("i", given.get(socket.SCM_RIGHTS, b"")):
                     self._closing.spawn(close_by_thread(fd))

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import secrets
 from collections.abc import Collection, Mapping
@@ -21,6 +22,11 @@ from ssi.node.services.units.commands import Commands
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
+
+logger = logging.getLogger(__name__)
+
+MAX_ENABLED = MAX_UNITS * 3 // 4
+"""The rest is for the units that users start."""
 
 COMMIT_S = 60.0
 """An order outlasts the recovery from a node's death."""
@@ -116,7 +122,10 @@ async def generate(supervisor: Supervisor) -> None:
 
 def _scan(before: Collection[str]) -> tuple[Mapping[str, str], Mapping[str, Links], set[str]]:
     catalog = Catalog()
-    enabled = dict(list(catalog.find_enabled().items())[: MAX_UNITS * 3 // 4])
+    found = list(catalog.find_enabled().items())
+    enabled = dict(found[:MAX_ENABLED])
+    for name, _ in found[MAX_ENABLED:]:
+        logger.error("%s does not start: more than %d units are enabled", name, MAX_ENABLED)
     links = {name: catalog.find_links(catalog.load(name)) for name in enabled}
     gone = {name for name in before if not catalog.load(name).paths}
     return enabled, links, gone

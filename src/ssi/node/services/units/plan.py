@@ -2,7 +2,8 @@
 """Where each unit runs and which units it waits for, from the replicated state alone.
 
 A line of inittab.ssi with the action ``service`` names some units, or by ``*`` all units that no
-other line names. A unit that no line names runs only by an order, on the init node.
+other line names. An early unit without a line of its own runs on each node. Any other unit that no
+line names runs only by an order, on the init node.
 """
 
 from __future__ import annotations
@@ -17,7 +18,12 @@ from ssi.node.cluster.state.view import NodeState
 STOP = Order(Verb.STOP)
 
 _NO_LINE = Entry("", "", "service", "init", "")
+_EARLY = Entry("", "", "service", "all", "")
 _NO_LINKS = Links()
+
+
+def _is_early(state: State, unit: str) -> bool:
+    return state.services.links.get(unit, _NO_LINKS).is_early
 
 
 def _find_line(state: State, unit: str) -> Entry:
@@ -25,6 +31,8 @@ def _find_line(state: State, unit: str) -> Entry:
     stem = name.rpartition(".")[0]
     lines = [line for line in state.init.entries if line.action == "service"]
     for wanted in name, stem, f"{stem}.sh", stem.partition("@")[0], "*":
+        if wanted == "*" and _is_early(state, name):
+            return _EARLY
         for line in lines:
             if wanted in list_services(line.command):
                 return line
@@ -94,13 +102,19 @@ def is_starting(state: State, unit: str, node: int) -> bool:
 
 def _list_earlier(state: State, unit: str) -> set[str]:
     links = state.services.links
-    earlier = {name for name, its in links.items() if unit in its.before}
+    is_late = not _is_early(state, unit)
+    earlier = {
+        name for name, its in links.items() if unit in its.before or (its.is_early and is_late)
+    }
     return (earlier | {*links.get(unit, _NO_LINKS).after} & links.keys()) - {unit}
 
 
 def _list_later(state: State, unit: str) -> set[str]:
     links = state.services.links
-    later = {name for name, its in links.items() if unit in its.after}
+    is_early = _is_early(state, unit)
+    later = {
+        name for name, its in links.items() if unit in its.after or (is_early and not its.is_early)
+    }
     return (later | {*links.get(unit, _NO_LINKS).before} & links.keys()) - {unit}
 
 

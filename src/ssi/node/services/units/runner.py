@@ -20,19 +20,20 @@ from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.common.wire import Record
-from ssi.node.base.marks import Mark, mark_process, number_lineage, read_inherited
-from ssi.node.base.processes import find_start, is_ending
+from ssi.node.base.marks import Mark, mark_process, number_lineage
+from ssi.node.base.processes import find_start
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Report
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import PATH, Process, Supervisor
-from ssi.node.services.units import execution, journal, lifecycle, notices, plan, sockets
+from ssi.node.services.units import execution, journal, lifecycle, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import PREFIX, Commands, Sockets
 from ssi.node.services.units.conditions import find_unmet
 from ssi.node.services.units.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase, Status
+from ssi.node.services.units.notices import NOTIFY_SOCKET, Notice, Notices
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
@@ -79,7 +80,7 @@ class Runner:
 
     def __init__(
         self, run: Run, cluster: Cluster, supervisor: Supervisor, changes: Changes,
-        list_sockets: Callable[[Run], Sockets], read_notices: Callable[[], None],
+        list_sockets: Callable[[Run], Sockets], notices: Notices,
     ) -> None:  # fmt: skip
         self.run = run
         self.name = run.unit.name
@@ -89,11 +90,12 @@ class Runner:
         self._supervisor = supervisor
         self._changes = changes
         self._list_sockets = list_sockets
-        self._read_notices = read_notices
+        self._notices = notices
         self._commands = Commands(supervisor)
         self._lineage = lineage_of(self.name)
         self._prefix = f"{PREFIX}{self._lineage:x}."
         self._lines: list[tuple[str, bool]] = []
+        self._opening: asyncio.Task[None] | None = None
 
     @property
     def status(self) -> Status:
@@ -117,12 +119,20 @@ class Runner:
     def choice(self) -> Choice:
         """The unit's processes on all nodes, without those that other living nodes have started."""
         others = self._cluster.state.view.alive - {self._cluster.node}
-        return Choice(self._lineage, spared=tuple(sorted(others)))
+        return Choice(self._lineage, self._floats, tuple(sorted(others)))
+
+    @property
+    def _floats(self) -> bool:
+        """Whether the unit's processes may move."""
+        is_tied = self.run.unit.needs_node or self.run.parent or self._list_sockets(self.run)
+        return not is_tied and plan.runs_once(self._cluster.state, self.name)
 
     @property
     def _mark(self) -> Mark:
         sessions = self.run.unit.kill_mode in {"process", "none"}
-        return Mark(self._lineage, self._cluster.node, service=True, sessions=sessions)
+        return Mark(
+            self._lineage, self._cluster.node, self._floats, service=True, sessions=sessions
+        )
 
     def update(self, **fields: Any) -> None:  # noqa: ANN401
         """Change and save the run."""
@@ -254,10 +264,8 @@ class Runner:
         if need := plan.find_failed_need(cluster.state, name, cluster.node):
             return "dependency", f"{need}, which the unit needs, has failed"
         if self.run.unit.kind == "service" and plan.runs_once(cluster.state, name):
-            # A process on another node may have outlived the node that started it.
-            strays = dataclasses.replace(self.choice, spared=(*self.choice.spared, cluster.node))
-            lineages = self._supervisor.lineages
-            await lineages.end(lineages.everywhere(strays), name, timeout_s=STRAYS_S)
+            await self._supervisor.clear(self.choice, name, timeout_s=STRAYS_S)
+        await self._supervisor.wait_disks()
         return SUCCESS, ""
 
     async def _prepare(self) -> tuple[str, str]:
@@ -275,10 +283,14 @@ class Runner:
         if unit.kind in {"service", "socket"}:
             await in_userland(lambda: execution.make_directories(unit))
         if unit.kind == "socket" and not self.fds:
-            self.fds = await in_userland(lambda: sockets.open_sockets(unit))
-            for index, fd in enumerate(self.fds):
-                self._supervisor.launcher.keep(f"{self._prefix}{index}", fd)
+            self._opening = asyncio.create_task(self._open_sockets(unit))
+            await asyncio.shield(self._opening)
         return SUCCESS, ""
+
+    async def _open_sockets(self, unit: Unit) -> None:
+        self.fds = await in_userland(lambda: sockets.open_sockets(unit))
+        for index, fd in enumerate(self.fds):
+            self._supervisor.launcher.keep(f"{self._prefix}{index}", fd)
 
     def take_sockets(self) -> None:
         """Take over the sockets that the launcher has kept for this unit."""
@@ -293,8 +305,8 @@ class Runner:
         variables = {"INVOCATION_ID": self.run.invocation, "SSI_NODE": str(self._cluster.node)}
         if status.main:
             variables["MAINPID"] = str(status.main)
-        if unit.type == "notify" or unit.one("NotifyAccess", "none") != "none":
-            variables["NOTIFY_SOCKET"] = notices.PATH
+        if unit.notifies:
+            variables["NOTIFY_SOCKET"] = NOTIFY_SOCKET
         if status.phase in {Phase.STOP, Phase.STOP_POST}:
             variables |= lifecycle.describe_end(status)
         own = (
@@ -317,9 +329,9 @@ class Runner:
             self._note_main(process)
         self.apply(lifecycle.on_spawned, process.pid)
         if not is_main:
-            code = await self._supervisor.wait(process)
+            end = await self._supervisor.wait(process)
             if self.status.action == status.action:
-                self.apply(lifecycle.on_exited, code)
+                self.apply(lifecycle.on_exited, end.code)
 
     def _list_jobs(self) -> list[Process]:
         launcher = self._supervisor.launcher
@@ -371,6 +383,8 @@ class Runner:
         unit = self.run.unit
         if unit.all("ExecStopPost") and unit.kill_mode not in {"process", "none"}:
             await self._end_all(signal.SIGKILL, 0)
+        if self._opening:  # a stop does not end the thread that opens the sockets
+            await asyncio.wait([self._opening])
         self._close_sockets()
         if unit.kind in {"service", "socket"} and self.status.result != SKIPPED:
             restarts = self.status.wanted
@@ -385,75 +399,72 @@ class Runner:
 
     # -- the main process --------------------------------------------------------------------------
 
-    def owns(self, pid: int) -> bool:
-        """Return whether a living process has the unit's mark."""
-        with contextlib.suppress(OSError):
-            mark = read_inherited(pid) if pid else None
-            return bool(mark and mark.lineage == self._lineage and not is_ending(pid))
-        return False
-
     def _note_main(self, process: Process) -> None:
         if self._mark.sessions:
             with contextlib.suppress(OSError):
                 mark_process(process.pid, dataclasses.replace(self._mark, main=process.pid))
         self.update(main=process)
 
-    def set_main(self, pid: int) -> None:
+    def _set_main(self, process: Process | None) -> None:
         """Follow another of the unit's processes as the main process."""
-        if pid != self.status.main or self.status.phase is Phase.FIND:
-            self._note_main(Process(pid, find_start(pid)) if pid else Process())
-            self.apply(lifecycle.on_main, pid)
+        process = process or Process()
+        if process.pid != self.status.main or self.status.phase is Phase.FIND:
+            self._note_main(process)
+            self.apply(lifecycle.on_main, process.pid)
 
-    async def _find_heir(self) -> int:
-        """Return the process that PIDFile= names, or that a forking service has left; or 0."""
+    async def _find(self, pid: int = 0) -> Process | None:
+        choice = dataclasses.replace(self.choice, sessions=True)
+        return await self._supervisor.find_main(choice, pid)
+
+    async def _find_heir(self) -> Process | None:
+        """Return the process that PIDFile= names, or that a forking service has left."""
         unit = self.run.unit
         if unit.one("PIDFile"):
             pid = await in_userland(lambda: execution.read_pid_file(unit))
-            return pid if self.owns(pid) else 0
-        return await self._find_any() if unit.type == "forking" else 0
-
-    async def _find_any(self) -> int:
-        return (
-            await self._supervisor.find_daemon(dataclasses.replace(self.choice, sessions=True)) or 0
-        )
+            return await self._find(pid) if pid else None
+        return await self._find() if unit.type == "forking" else None
 
     async def _find_main(self) -> tuple[str, str] | None:
         action = self.status.action
         # A daemon may write its PID file after its parent has exited.
-        while not (pid := await self._find_heir()) and self.run.unit.one("PIDFile"):
-            if not await self._find_any():
+        while not (main := await self._find_heir()) and self.run.unit.one("PIDFile"):
+            if not await self._find():
                 return "protocol", f"{self.run.unit.one('PIDFile')} names no process of the service"
             await asyncio.sleep(PID_FILE_S)
-        pid = pid or await self._find_any()
+        main = main or await self._find()
         if self.status.action == action:
-            self.set_main(pid)
+            self._set_main(main)
         return None
 
     async def _watch_main(self) -> None:
         pid, unit = self.status.main, self.run.unit
         if not pid:
             return
-        code = await self._supervisor.wait(self.run.main)
-        self._read_notices()  # the process may have named its successor
+        end = await self._supervisor.wait(self.run.main)
+        if unit.notifies:  # the process may have named its successor
+            await self._notices.collect(everywhere=self._floats)
         # The workers of a daemon that has crashed do not succeed it.
-        may_go_on = unit.one("PIDFile") or code in {0, None}
-        heir = await self._find_heir() if may_go_on and self.status.is_wanted_up else 0
-        if self.status.main == pid and heir:
-            self.set_main(heir)
-        elif self.status.main == pid:
-            self.apply(lifecycle.on_main_ended, code)
+        may_go_on = unit.one("PIDFile") or (end.code in {0, None} and not end.is_lost)
+        heir = await self._find_heir() if may_go_on and self.status.is_wanted_up else None
+        if self.status.main != pid:
+            return
+        if heir:
+            self._set_main(heir)
+        elif end.is_lost:
+            self.apply(lifecycle.on_main_lost)
+        else:
+            self.apply(lifecycle.on_main_ended, end.code)
 
-    def take_notice(self, pid: int, text: str) -> None:
+    def take_notice(self, notice: Notice) -> None:
         """Take a message of sd_notify(3), if its sender may speak for this unit."""
         status, access = self.status, self.run.unit.one("NotifyAccess", "main")
-        is_own = pid == status.main or (access in {"exec", "all"} and pid == status.control)
-        if status.phase in DOWN or not pid or not (is_own or (access == "all" and self.owns(pid))):
+        speakers = {status.main, status.control} if access in {"exec", "all"} else {status.main}
+        is_own = notice.pid in speakers or (access == "all" and notice.lineage == self._lineage)
+        if status.phase in DOWN or not notice.pid or not is_own:
             return
-        values = dict(line.split("=", 1) for line in text.split("\n") if "=" in line)
-        main = values.pop("MAINPID", "")[:9]
-        if main.isdecimal() and self.run.unit.all("ExecStart") and self.owns(int(main)):
-            self.set_main(int(main))
-        for key, value in values.items():
+        if notice.heir_lineage == self._lineage and self.run.unit.all("ExecStart"):
+            self._set_main(notice.heir)
+        for key, value in notice.values.items():
             self.apply(lifecycle.on_notice, key, value)
 
     async def reload(self, *, waits: bool) -> None:
@@ -465,7 +476,8 @@ class Runner:
             raise SsiError(f"{self.name} is not active, cannot reload.")
         unit = self.run.unit
         if unit.one("Type") == "notify-reload":
-            self._supervisor.signal(self.run.main, parse_signal(unit.one("ReloadSignal", "HUP")))
+            number = parse_signal(unit.one("ReloadSignal", "HUP"))
+            await self._supervisor.signal(self.run.main, number)
         self.apply(lifecycle.on_reload)
         await self._changes.wait_for(lambda: not waits or self.status.phase is not Phase.RELOAD)
         if not self.status.ok:

@@ -152,6 +152,18 @@ class Unit(Record):
         return self.choice("KillMode", "control-group", "mixed", "process", "none")
 
     @property
+    def needs_node(self) -> bool:
+        """Whether the unit has files in its node's own /run, or processes that outlive it."""
+        has_files = self.is_script or bool(self.all("RuntimeDirectory"))
+        has_files |= bool(re.match(r"[^/]|(/var)?/run/", self.one("PIDFile")))
+        return has_files or self.kill_mode in {"process", "none"}
+
+    @property
+    def notifies(self) -> bool:
+        """Whether the unit's processes may send the messages of sd_notify(3)."""
+        return self.type == "notify" or self.one("NotifyAccess", "none") != "none"
+
+    @property
     def can_reload(self) -> bool:
         """Whether `systemctl reload` has something to do."""
         return bool(self.all("ExecReload")) or self.one("Type") == "notify-reload"

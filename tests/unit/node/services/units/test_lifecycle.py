@@ -32,6 +32,10 @@ class Life:
         if self.status.main:
             self.apply(lifecycle.on_main_ended, code)
 
+    def lose_main(self) -> None:
+        if self.status.main:
+            self.apply(lifecycle.on_main_lost)
+
     def act(self) -> None:
         phase = self.status.phase
         if phase in COMMANDS:
@@ -86,6 +90,14 @@ def test_restarts_end_at_the_limit() -> None:
     assert (len(life.ran), life.status.result) == (5, "start-limit-hit")
 
 
+def test_a_service_that_dies_with_another_node_starts_again() -> None:
+    life = Life("ExecStart=main", "Restart=no")
+    life.order(Verb.START)
+    life.settle()
+    life.lose_main()
+    assert (life.settle(), life.ran) == (Phase.RUNNING, ["main", "main"])
+
+
 def test_a_clean_end_or_a_listed_status_is_not_restarted() -> None:
     for code, phase in (0, Phase.DEAD), (-15, Phase.DEAD), (255, Phase.FAILED), (-9, Phase.RUNNING):
         life = Life("ExecStart=main", "Restart=on-failure", "RestartPreventExitStatus=255")
@@ -97,7 +109,7 @@ def test_a_clean_end_or_a_listed_status_is_not_restarted() -> None:
 
 @given(
     st.sampled_from(["simple", "forking", "oneshot", "notify"]), st.sampled_from(["no", "always"]),
-    st.lists(st.sampled_from([*Verb, *["act"] * 6, "fail", "crash", "timeout", "reload"])),
+    st.lists(st.sampled_from([*Verb, *["act"] * 6, "fail", "crash", "lost", "timeout", "reload"])),
 )  # fmt: skip
 def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None:
     life = Life(*ALL, f"Type={kind}", f"Restart={restart}")
@@ -108,6 +120,8 @@ def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None
             life.order(event)
         elif event == "crash":
             life.end_main(-9)
+        elif event == "lost":
+            life.lose_main()
         elif event == "reload":
             life.apply(lifecycle.on_reload)
         elif event != "timeout":

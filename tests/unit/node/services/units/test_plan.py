@@ -58,6 +58,15 @@ def test_units_run_where_a_line_says() -> None:
     assert members.wanted(2) == ["cron"]
 
 
+def test_an_early_unit_runs_on_each_node_before_the_others() -> None:
+    members = Members(cron=Links(), firewall=Links(is_early=True), db=Links(is_early=True))
+    assert [members.wanted(node) for node in (1, 2)] == [["cron", "firewall"], ["db", "firewall"]]
+    members.report("db", 2, Active.ACTIVE)
+    assert plan.must_wait_to_start(members.state, "cron.service", 1)
+    members.report("firewall", 1, Active.ACTIVE)
+    assert not plan.must_wait_to_start(members.state, "cron.service", 1)
+
+
 def test_without_a_line_only_an_order_starts_a_unit() -> None:
     members = Members("", cron=Links())
     assert members.wanted(1) == []
