@@ -8,7 +8,7 @@ import enum
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Natural, Record
-from ssi.node.cluster.state.inittab import BEFORE, LEVELS, Entry
+from ssi.node.cluster.state.inittab import BEFORE, LEVELS, WAITED, Entry
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
@@ -72,6 +72,16 @@ class Init(Record):
         if entry.action not in BEFORE:
             life.append(str(self.turn))
         return Mark(entry.id, 0 if entry.is_of_cluster else node, "/".join(life))
+
+    def has_waited(self, view: View, node: int, *, with_level: bool) -> bool:
+        """Return whether `node` has no entry of the boot, or of the runlevel, left to wait for."""
+        return all(
+            self.mark_for(entry, node, view.boot_of(node)) in self.done
+            for entry in self.entries
+            if entry.action in WAITED
+            and (entry.action in BEFORE or (with_level and entry.is_in(self.level)))
+            and (entry.is_of_cluster or entry.is_for(node, view.init_node))
+        )
 
 
 def _check_level(level: str) -> str:

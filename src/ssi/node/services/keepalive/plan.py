@@ -7,7 +7,6 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from ssi.node.base.marks import number_lineage
-from ssi.node.cluster.state.inittab import BEFORE, WAITED
 from ssi.node.cluster.state.keepalive import Ended, Grow, Keepalive, Place
 from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.program import Policy, Program, Spread
@@ -94,22 +93,12 @@ def _is_due(keepalive: Keepalive, slot: Slot, view: View) -> bool:
 
 def _count_programs(state: State) -> dict[int, int]:
     """Return the number of programs on each member that has run its boot entries."""
-    load = {node: 0 for node in state.view.members if _is_ready(state, node)}
+    view = state.view
+    load = {node: 0 for node in view.members if state.init.has_waited(view, node, with_level=False)}
     for slot in state.keepalive.slots:
-        if slot.is_held(state.view) and slot.node in load:
+        if slot.is_held(view) and slot.node in load:
             load[slot.node] += 1
     return load
-
-
-def _is_ready(state: State, node: int) -> bool:
-    """Return whether init has run the sysinit and bootwait entries of `node` and of the cluster."""
-    view = state.view
-    return all(
-        state.init.mark_for(entry, node, view.boot_of(node)) in state.init.done
-        for entry in state.init.entries
-        if entry.action in BEFORE and entry.action in WAITED
-        and (entry.is_of_cluster or entry.is_for(node, view.init_node))
-    )  # fmt: skip
 
 
 def choose_node(

@@ -29,7 +29,8 @@ from ssi.node.services.units import lifecycle, plan, triggers
 from ssi.node.services.units.commands import LOGGER, Sockets
 from ssi.node.services.units.lifecycle import DOWN, UP, Phase
 from ssi.node.services.units.notices import Notice, Notices
-from ssi.node.services.units.runner import SAVED, Run, Runner
+from ssi.node.services.units.runner import Runner
+from ssi.node.services.units.standing import SAVED, Run
 from ssi.node.services.units.unit import Unit
 
 logger = logging.getLogger(__name__)
@@ -220,7 +221,7 @@ class Manager:
             for one in self._runners.values()
         ))  # fmt: skip
         for runner in self._runners.values():
-            runner.take_notice(notice)
+            runner.follower.take_notice(notice)
 
     # -- requests of systemctl ---------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from ssi.node.cluster.state.inittab import BEFORE, WAITED, Entry, list_services
+from ssi.node.cluster.state.inittab import Entry, list_services
 from ssi.node.cluster.state.services import BY_BOOT, Links, Order, Report, Verb
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
@@ -54,13 +54,7 @@ def runs_once(state: State, unit: str) -> bool:
 
 def is_ready(state: State, node: int) -> bool:
     """Return whether `node` has no entry of inittab.ssi left to wait for before its units start."""
-    init, view = state.init, state.view
-    return all(
-        init.mark_for(entry, node, view.boot_of(node)) in init.done
-        for entry in init.entries
-        if entry.action in WAITED and (entry.action in BEFORE or entry.is_in(init.level))
-        and (entry.is_of_cluster or entry.is_for(node, view.init_node))
-    )  # fmt: skip
+    return state.init.has_waited(state.view, node, with_level=True)
 
 
 def find_order(state: State, unit: str, node: int) -> Order:

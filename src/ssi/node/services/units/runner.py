@@ -1,39 +1,31 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Carries out the life cycle of one unit on this node, and saves its status for the next ssid."""
+"""Carries out the life cycle of one unit on this node."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import dataclasses
 import logging
 import math
 import os
-import secrets
 import signal
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from pathlib import Path
-from typing import Any, Concatenate, ParamSpec
+from typing import Any
 
-from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
-from ssi.common.wire import Record
-from ssi.node.base.marks import Mark, mark_process, number_lineage
 from ssi.node.base.processes import find_start
-from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.services import Report
-from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import PATH, Process, Supervisor
 from ssi.node.services.units import execution, journal, lifecycle, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import PREFIX, Commands, Sockets
 from ssi.node.services.units.conditions import find_unmet
-from ssi.node.services.units.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase, Status
-from ssi.node.services.units.notices import NOTIFY_SOCKET, Notice, Notices
+from ssi.node.services.units.following import Follower
+from ssi.node.services.units.lifecycle import DOWN, SKIPPED, SUCCESS, UP, Phase
+from ssi.node.services.units.notices import NOTIFY_SOCKET, Notices
+from ssi.node.services.units.standing import Run, Standing
 from ssi.node.services.units.syntax import parse_signal
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
@@ -41,129 +33,30 @@ from ssi.node.userland.launcher import Program
 
 logger = logging.getLogger(__name__)
 
-P = ParamSpec("P")
-
-SAVED = Path("/run/ssi/units")
-
 STRAYS_S = 30.0
-PID_FILE_S = 0.05
 
 
-class Run(Record):
-    """All that ssid knows of a unit on this node. Times are Unix times."""
-
-    unit: Unit
-    """The unit as it was at its start, or at the last `daemon-reload`."""
-    status: Status = Status()
-    main: Process = Process()
-    sockets: tuple[str, ...] = ()
-    """The socket units whose descriptors a service gets."""
-    invocation: str = ""
-    since: float = 0.0
-    """When the unit's ActiveState changed last."""
-    began: float = 0.0
-    ended: float = 0.0
-    due: float | None = None
-    elapsed: float = 0.0
-    """When a timer elapses next, and when it did last."""
-    parent: str = ""
-    """The socket unit that has started this instance for one connection."""
-
-
-def lineage_of(name: str) -> int:
-    """Return the number of the lineage of a unit's processes."""
-    return number_lineage("unit", name)
-
-
-class Runner:
+class Runner(Standing):
     """A unit on this node."""
 
     def __init__(
         self, run: Run, cluster: Cluster, supervisor: Supervisor, changes: Changes,
         list_sockets: Callable[[Run], Sockets], notices: Notices,
     ) -> None:  # fmt: skip
-        self.run = run
-        self.name = run.unit.name
+        super().__init__(run, cluster, changes, list_sockets)
         self.fds: list[int] = []
         """A socket unit's sockets, or an instance's connection."""
-        self._cluster = cluster
+        self.follower = Follower(self, supervisor, notices)
         self._supervisor = supervisor
-        self._changes = changes
-        self._list_sockets = list_sockets
-        self._notices = notices
         self._commands = Commands(supervisor)
-        self._lineage = lineage_of(self.name)
-        self._prefix = f"{PREFIX}{self._lineage:x}."
-        self._lines: list[tuple[str, bool]] = []
+        self._prefix = f"{PREFIX}{self.lineage:x}."
         self._opening: asyncio.Task[None] | None = None
-
-    @property
-    def status(self) -> Status:
-        """The unit's status."""
-        return self.run.status
-
-    @property
-    def path(self) -> Path:
-        """The file of the saved run."""
-        return SAVED / f"{self._lineage:x}"
-
-    @property
-    def report(self) -> Report:
-        """What the other nodes are to know."""
-        now, node = self.status, self._cluster
-        return Report(
-            self.name, node.node, node.boot, now.state, now.serial, now.wanted, now.pending, now.ok
-        )
-
-    @property
-    def choice(self) -> Choice:
-        """The unit's processes on all nodes, without those that other living nodes have started."""
-        others = self._cluster.state.view.alive - {self._cluster.node}
-        return Choice(self._lineage, self._floats, tuple(sorted(others)))
-
-    @property
-    def _floats(self) -> bool:
-        """Whether the unit's processes may move."""
-        is_tied = self.run.unit.needs_node or self.run.parent or self._list_sockets(self.run)
-        return not is_tied and plan.runs_once(self._cluster.state, self.name)
-
-    @property
-    def _mark(self) -> Mark:
-        sessions = self.run.unit.kill_mode in {"process", "none"}
-        return Mark(
-            self._lineage, self._cluster.node, self._floats, service=True, sessions=sessions
-        )
-
-    def update(self, **fields: Any) -> None:  # noqa: ANN401
-        """Change and save the run."""
-        run = dataclasses.replace(self.run, **fields)
-        if run != self.run:
-            self.run = run
-            replace_file(self.path, wire.encode(run))
-            self._changes.notify()
-
-    def apply(
-        self, event: Callable[Concatenate[Unit, Status, float, P], Status], *args: P.args,
-        **kwargs: P.kwargs,
-    ) -> None:  # fmt: skip
-        """Change the status by an event of lifecycle.py."""
-        before = self.status
-        now = event(self.run.unit, before, time.monotonic(), *args, **kwargs)
-        fields: dict[str, object] = {"status": now}
-        if now.state is not before.state:
-            fields["since"] = time.time()
-        if now.starts[-1:] != before.starts[-1:] and now.starts:
-            fields |= {"invocation": secrets.token_hex(16), "began": time.time()}
-        if now.phase in DOWN and before.phase not in DOWN:
-            fields["ended"] = time.time()
-        self._lines += lifecycle.list_news(self.run.unit, before, now)
-        self.update(**fields)
 
     async def follow(self) -> None:
         """Do what the status asks for, until cancelled; the unit's processes survive that."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.repeat(lambda: self.status.action, self._act))
-            group.create_task(self.repeat(lambda: self.status.main, self._watch_main))
+            group.create_task(self.repeat(lambda: self.status.main, self.follower.watch))
             group.create_task(self.repeat(lambda: self.status.deadline, self._wait_deadline))
             group.create_task(self._write_journal())
 
@@ -206,7 +99,7 @@ class Runner:
         self._forget_jobs()
         actions: dict[Phase, Callable[[], Awaitable[tuple[str, str] | None]]] = {
             Phase.WAITING: self._wait_turn, Phase.PREPARE: self._prepare,
-            Phase.FIND: self._find_main, Phase.KILL: self._kill, Phase.FINAL: self._clean,
+            Phase.FIND: self.follower.find_first, Phase.KILL: self._kill, Phase.FINAL: self._clean,
             **dict.fromkeys(lifecycle.COMMANDS, self._run_command),
         }  # fmt: skip
         if phase not in actions:
@@ -316,7 +209,7 @@ class Runner:
         )
         key, given = f"{self._prefix}{status.action}", own if status.phase is Phase.START else None
         try:
-            process = await self._commands.start(key, unit, command, self._mark, variables, given)
+            process = await self._commands.start(key, unit, command, self.mark, variables, given)
         except FileNotFoundError:
             if "-" not in command.flags or lifecycle.is_main(unit, status):
                 raise
@@ -326,7 +219,7 @@ class Runner:
             return
         is_main = lifecycle.is_main(unit, status)
         if is_main and not status.main:
-            self._note_main(process)
+            self.follower.note(process)
         self.apply(lifecycle.on_spawned, process.pid)
         if not is_main:
             end = await self._supervisor.wait(process)
@@ -396,76 +289,6 @@ class Runner:
             await in_userland(remove)
             await self._supervisor.sync()
         return SUCCESS, ""
-
-    # -- the main process --------------------------------------------------------------------------
-
-    def _note_main(self, process: Process) -> None:
-        if self._mark.sessions:
-            with contextlib.suppress(OSError):
-                mark_process(process.pid, dataclasses.replace(self._mark, main=process.pid))
-        self.update(main=process)
-
-    def _set_main(self, process: Process | None) -> None:
-        """Follow another of the unit's processes as the main process."""
-        process = process or Process()
-        if process.pid != self.status.main or self.status.phase is Phase.FIND:
-            self._note_main(process)
-            self.apply(lifecycle.on_main, process.pid)
-
-    async def _find(self, pid: int = 0) -> Process | None:
-        choice = dataclasses.replace(self.choice, sessions=True)
-        return await self._supervisor.find_main(choice, pid)
-
-    async def _find_heir(self) -> Process | None:
-        """Return the process that PIDFile= names, or that a forking service has left."""
-        unit = self.run.unit
-        if unit.one("PIDFile"):
-            pid = await in_userland(lambda: execution.read_pid_file(unit))
-            return await self._find(pid) if pid else None
-        return await self._find() if unit.type == "forking" else None
-
-    async def _find_main(self) -> tuple[str, str] | None:
-        action = self.status.action
-        # A daemon may write its PID file after its parent has exited.
-        while not (main := await self._find_heir()) and self.run.unit.one("PIDFile"):
-            if not await self._find():
-                return "protocol", f"{self.run.unit.one('PIDFile')} names no process of the service"
-            await asyncio.sleep(PID_FILE_S)
-        main = main or await self._find()
-        if self.status.action == action:
-            self._set_main(main)
-        return None
-
-    async def _watch_main(self) -> None:
-        pid, unit = self.status.main, self.run.unit
-        if not pid:
-            return
-        end = await self._supervisor.wait(self.run.main)
-        if unit.notifies:  # the process may have named its successor
-            await self._notices.collect(everywhere=self._floats)
-        # The workers of a daemon that has crashed do not succeed it.
-        may_go_on = unit.one("PIDFile") or (end.code in {0, None} and not end.is_lost)
-        heir = await self._find_heir() if may_go_on and self.status.is_wanted_up else None
-        if self.status.main != pid:
-            return
-        if heir:
-            self._set_main(heir)
-        elif end.is_lost:
-            self.apply(lifecycle.on_main_lost)
-        else:
-            self.apply(lifecycle.on_main_ended, end.code)
-
-    def take_notice(self, notice: Notice) -> None:
-        """Take a message of sd_notify(3), if its sender may speak for this unit."""
-        status, access = self.status, self.run.unit.one("NotifyAccess", "main")
-        speakers = {status.main, status.control} if access in {"exec", "all"} else {status.main}
-        is_own = notice.pid in speakers or (access == "all" and notice.lineage == self._lineage)
-        if status.phase in DOWN or not notice.pid or not is_own:
-            return
-        if notice.heir_lineage == self._lineage and self.run.unit.all("ExecStart"):
-            self._set_main(notice.heir)
-        for key, value in notice.values.items():
-            self.apply(lifecycle.on_notice, key, value)
 
     async def reload(self, *, waits: bool) -> None:
         """Reload the unit once its start or last reload is over; raises SsiError."""

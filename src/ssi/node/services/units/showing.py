@@ -16,7 +16,7 @@ from ssi.node.services.units.catalog import is_reached
 from ssi.node.services.units.checks import find_fault, list_ignored
 from ssi.node.services.units.lifecycle import Phase
 from ssi.node.services.units.manager import Shown
-from ssi.node.services.units.runner import Run
+from ssi.node.services.units.standing import Run
 from ssi.node.services.units.unit import Unit
 
 _WORST_FIRST = (

@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which process is a unit's main process: the first one, and each successor."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+
+from ssi.node.base.marks import mark_process
+from ssi.node.process.supervision import Process, Supervisor
+from ssi.node.services.units import execution, lifecycle
+from ssi.node.services.units.lifecycle import DOWN, Phase
+from ssi.node.services.units.notices import Notice, Notices
+from ssi.node.services.units.standing import Standing
+from ssi.node.userland.inside import in_userland
+
+PID_FILE_S = 0.05
+
+
+class Follower:
+    """Follows the main process of one unit."""
+
+    def __init__(self, standing: Standing, supervisor: Supervisor, notices: Notices) -> None:
+        self._standing = standing
+        self._supervisor = supervisor
+        self._notices = notices
+
+    def note(self, process: Process) -> None:
+        """Record the main process."""
+        if (mark := self._standing.mark).sessions:
+            with contextlib.suppress(OSError):
+                mark_process(process.pid, dataclasses.replace(mark, main=process.pid))
+        self._standing.update(main=process)
+
+    def _set_main(self, process: Process | None) -> None:
+        """Follow another of the unit's processes as the main process."""
+        process = process or Process()
+        if process.pid != self._standing.status.main or self._standing.status.phase is Phase.FIND:
+            self.note(process)
+            self._standing.apply(lifecycle.on_main, process.pid)
+
+    async def _find(self, pid: int = 0) -> Process | None:
+        choice = dataclasses.replace(self._standing.choice, sessions=True)
+        return await self._supervisor.find_main(choice, pid)
+
+    async def _find_heir(self) -> Process | None:
+        """Return the process that PIDFile= names, or that a forking service has left."""
+        unit = self._standing.run.unit
+        if unit.one("PIDFile"):
+            pid = await in_userland(lambda: execution.read_pid_file(unit))
+            return await self._find(pid) if pid else None
+        return await self._find() if unit.type == "forking" else None
+
+    async def find_first(self) -> tuple[str, str] | None:
+        """Find the main process of a forking service; return the result of a failure."""
+        action, pid_file = self._standing.status.action, self._standing.run.unit.one("PIDFile")
+        # A daemon may write its PID file after its parent has exited.
+        while not (main := await self._find_heir()) and pid_file:
+            if not await self._find():
+                return "protocol", f"{pid_file} names no process of the service"
+            await asyncio.sleep(PID_FILE_S)
+        main = main or await self._find()
+        if self._standing.status.action == action:
+            self._set_main(main)
+        return None
+
+    async def watch(self) -> None:
+        """Wait for the end of the main process, and then follow its successor if it has one."""
+        pid, unit = self._standing.status.main, self._standing.run.unit
+        if not pid:
+            return
+        end = await self._supervisor.wait(self._standing.run.main)
+        if unit.notifies:  # the process may have named its successor
+            await self._notices.collect(everywhere=self._standing.floats)
+        # The workers of a daemon that has crashed do not succeed it.
+        may_go_on = unit.one("PIDFile") or (end.code in {0, None} and not end.is_lost)
+        heir = await self._find_heir() if may_go_on and self._standing.status.is_wanted_up else None
+        if self._standing.status.main != pid:
+            return
+        if heir:
+            self._set_main(heir)
+        elif end.is_lost:
+            self._standing.apply(lifecycle.on_main_lost)
+        else:
+            self._standing.apply(lifecycle.on_main_ended, end.code)
+
+    def take_notice(self, notice: Notice) -> None:
+        """Take a message of sd_notify(3), if its sender may speak for this unit."""
+        status, unit = self._standing.status, self._standing.run.unit
+        lineage, access = self._standing.lineage, unit.one("NotifyAccess", "main")
+        speakers = {status.main, status.control} if access in {"exec", "all"} else {status.main}
+        is_own = notice.pid in speakers or (access == "all" and notice.lineage == lineage)
+        if status.phase in DOWN or not notice.pid or not is_own:
+            return
+        if notice.heir_lineage == lineage and unit.all("ExecStart"):
+            self._set_main(notice.heir)
+        for key, value in notice.values.items():
+            self._standing.apply(lifecycle.on_notice, key, value)
