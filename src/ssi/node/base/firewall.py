@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from ssi.common import totem
 from ssi.common.addresses import MULTICAST, NETWORK, PREFIX_LENGTH
 from ssi.node.base import nftables
-from ssi.node.base.nftables import FIRST, IP_PROTOCOL, equal, load, load_meta
+from ssi.node.base.nftables import FIRST, IP_PROTOCOL, equal, judge, load, load_meta
 
 HALF_PORT, ROOT_PORT = 331, 332
 """The mirror's exports."""
@@ -38,6 +38,9 @@ _CLOSED = (
 def _describe_table() -> Iterator[tuple[int, bytes]]:
     yield nftables.NEW_TABLE, nftables.HEAD + nftables.string(1, TABLE)
     yield nftables.NEW_CHAIN, nftables.chain(TABLE, "out", "filter", _OUTPUT, 0)
+    # No other rule is about localhost, whose connects they would slow by a few percent.
+    is_loopback = load(nftables.NETWORK, 16, 1, FIRST) + equal(FIRST, bytes([127]))
+    yield nftables.NEW_RULE, nftables.rule(TABLE, "out", is_loopback, judge(nftables.ACCEPT))
     for protocol, target, port in _CLOSED:
         network = ipaddress.IPv4Network(target)
         yield nftables.NEW_RULE, nftables.rule(
