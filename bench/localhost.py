@@ -7,19 +7,22 @@ The baselines are the other node's own address, and a cluster of an older versio
 from __future__ import annotations
 
 import argparse
-import json
+import os
+import subprocess
 
 from bench.older import COMMIT, running_older
-from bench.rows import count_rounds, median_ratio, report
+from bench.rows import median_ratio, report
 from bench.setting import running
 from ssi.common.addresses import node_address
 from support.clusters import Cluster
 
-LOCALHOST = "127.0.0.1"
+LOCALHOST, PORTS = "127.0.0.1", 8000
+NODES = range(1, 5)
+"""Equal kernels differ by some percent with their host's CPU and memory."""
 
 SERVE = """
-import socket
-server = socket.create_server(("", 8000))
+import socket, sys
+server = socket.create_server(("", int(sys.argv[1])))
 print("serves", flush=True)
 while True:
     with server.accept()[0] as client:
@@ -27,22 +30,22 @@ while True:
             client.sendall(said)
 """
 
-# Prints the median times of a connect, and of a round trip, for each address; they take turns.
+# For each address and port that it reads, prints the median times of a connect and of a round trip.
 ASK = """
-import json, socket, statistics, sys, time
-times = {address: ([], []) for address in sys.argv[1:]}
-for _ in range(300):
-    for address, (connects, trips) in times.items():
+import socket, statistics, sys, time
+for address, port in map(str.split, sys.stdin):
+    connects, trips = [], []
+    for _ in range(20):
         with socket.socket() as line:
             began = time.perf_counter()
-            line.connect((address, 8000))
+            line.connect((address, int(port)))
             connects.append(time.perf_counter() - began)
             for _ in range(4):
                 began = time.perf_counter()
                 line.sendall(bytes(64))
                 line.recv(64)
                 trips.append(time.perf_counter() - began)
-print(json.dumps([[*map(statistics.median, both)] for both in times.values()]))
+    print(statistics.median(connects), statistics.median(trips), flush=True)
 """
 
 LISTEN = """
@@ -60,17 +63,23 @@ FAR, NEAR = 1.5, 1.05
 """The highest ratios, to another node and inside one node."""
 
 
-def serve(cluster: Cluster) -> None:
-    """Start the server on node 2; it ends with the cluster."""
-    server = cluster.start_python(2, SERVE)
+Client = subprocess.Popen[bytes]
+
+
+def prepare(cluster: Cluster, node: int) -> Client:
+    """Start a node's server, and return its client; both end with the cluster."""
+    server = cluster.start_python(node, SERVE, str(PORTS + node))
     assert server.stdout
     server.stdout.readline()
+    return cluster.start(node, "python3", "-c", ASK)
 
 
-def ask(cluster: Cluster, node: int, *addresses: str) -> list[list[float]]:
-    """Return the times of a connect and of a round trip, for each address."""
-    times: list[list[float]] = json.loads(cluster.python(node, ASK, *addresses))
-    return times
+def ask(client: Client, address: str, node: int) -> list[float]:
+    """Return the times of a connect to the server of `node`, and of a round trip."""
+    assert client.stdin
+    assert client.stdout
+    os.write(client.stdin.fileno(), f"{address} {PORTS + node}\n".encode())
+    return [float(word) for word in client.stdout.readline().split()]
 
 
 def compare(where: str, baseline: str, rounds: list[list[list[float]]], goal: float) -> list[str]:
@@ -85,19 +94,23 @@ def compare(where: str, baseline: str, rounds: list[list[list[float]]], goal: fl
 
 
 def main() -> None:
-    """Run the rounds on two clusters of two; fail if a ratio misses its goal."""
+    """Run the rounds on two clusters; fail if a ratio misses its goal."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=21)
+    parser.add_argument("--rounds", type=int, default=150)
     args = parser.parse_args()
-    with running(2) as cluster, running_older(2) as older:
-        serve(cluster)
-        serve(older)
-        far, near = [], []
-        for _ in count_rounds(args.rounds):
-            far.append(ask(cluster, 1, LOCALHOST, node_address(2)))
-            near.append(ask(cluster, 2, LOCALHOST) + ask(older, 2, LOCALHOST))
+    with running(len(NODES)) as cluster, running_older(len(NODES)) as older:
+        ours, theirs = ({node: prepare(one, node) for node in NODES} for one in (cluster, older))
+        # A round is short, so that both of its sides find the host at one speed.
+        rounds = range(args.rounds)
+        far = [[ask(ours[1], LOCALHOST, 2), ask(ours[1], node_address(2), 2)] for _ in rounds]
+        near = [
+            [ask(ours[node], LOCALHOST, node), ask(theirs[node], LOCALHOST, node)]
+            for _ in rounds for node in NODES
+        ]  # fmt: skip
         missed = compare("to another node", "that node's address", far, FAR)
         missed += compare("inside one node", f"version {COMMIT}", near, NEAR)
+        for client in (*ours.values(), *theirs.values()):
+            client.communicate()
         print(f"listen() takes {float(cluster.python(2, LISTEN)) * 1e3:.1f} ms")
     if missed:
         raise SystemExit("; ".join(missed))
