@@ -185,7 +185,7 @@ def test_a_service_moves_and_replaces_its_main_process_there(trio: Cluster, sett
     wait_logged(trio, name, "serves")
     first = show(trio, name, "MainPID")
     trio.run(3, "migrate", "2", first)
-    assert f"{first} /usr/bin/python3" in must(trio, f"status {name}")
+    assert f"node2: {first} /usr/bin/python3" in must(trio, f"status {name}")
     must(trio, f"kill -s HUP {name}")
     wait_until(lambda: read(trio, "/tmp/signals"), "the process has the signal")
     must(trio, f"kill --kill-whom=main -s USR2 {name}")
@@ -238,6 +238,15 @@ def test_a_drop_in_by_edit_counts_and_the_journal_has_filters(trio: Cluster) -> 
     must(trio, "reset-failed talks")
     must(trio, "revert talks")
     assert "WORD=new" not in must(trio, "cat talks")
+
+
+def test_a_root_of_a_version_without_units_keeps_its_sshd(trio: Cluster) -> None:
+    link = "/etc/systemd/system/multi-user.target.wants/ssh.service"
+    trio.run(2, "sh", "-ec", f"rm {link}; /usr/lib/ssi/adapt-root")
+    trio.run(2, "test", "!", "-e", link)
+    undo = "rm /usr/bin/systemctl; dpkg-divert --local --rename --remove /usr/bin/systemctl"
+    trio.run(2, "sh", "-ec", f"{undo}; /usr/lib/ssi/adapt-root")
+    trio.run(2, "test", "-e", link)
 
 
 def test_a_persistent_timer_makes_up_for_a_missed_time(trio: Cluster) -> None:
