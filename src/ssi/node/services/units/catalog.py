@@ -41,7 +41,7 @@ OF_NODE = (
     "systemd-*", "getty*", "serial-getty@*", "user@*", "udev*", "kmod*", "modprobe@*", "iscsid.*",
     "open-iscsi.*", "multipath*", "dm-event.*", "lvm2-*", "mdadm*", "mdcheck*", "mdmonitor*",
     "e2scrub*", "networking.*", "shutdown.target", "umount.target", "rescue.*", "emergency.*",
-    "blk-availability.*",
+    "blk-availability.*", "nftables.*",
 )  # fmt: skip
 """Units whose work the ramdisk does, and that would disturb it."""
 

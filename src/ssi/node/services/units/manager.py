@@ -43,7 +43,8 @@ class Shown(wire.Record):
     """A unit on one node, for `systemctl status`."""
 
     run: Run
-    processes: Sequence[tuple[int, str]] = ()
+    processes: Sequence[tuple[int, int, str]] = ()
+    """The node, the PID and the command line of each process."""
 
 
 class ShowUnit(Request[Shown | None], kind="unit-show"):
@@ -235,7 +236,7 @@ class Manager:
         is_once = plan.runs_once(self._cluster.state, runner.name)
         nodes = self._cluster.state.view.members if is_once else [self._cluster.node]
         answers = await self._supervisor.rpc.ask_all(nodes, ListProcesses(runner.choice))
-        found = sorted(one for some in answers.values() for one in some)
+        found = sorted((node, *one) for node, some in answers.items() for one in some)
         return Shown(runner.run, found[:MOST_SHOWN])
 
     async def _answer_list(self, request: ListProcesses, _: Call) -> list[tuple[int, str]]:

@@ -130,8 +130,8 @@ class Picture(Value):
         for node, shown in sorted(self.nodes.items()):
             if len(self.nodes) > 1 and shown.run.status.state is not self.state:
                 yield f"node{node}", shown.run.status.state
-            for index, (pid, words) in enumerate(shown.processes):
-                yield f"node{node}" * (not index), f"{pid} {words}"
+            for place, pid, words in shown.processes:
+                yield f"node{place}", f"{pid} {words}"
 
     def describe(self) -> str:
         """Return the head of `status`."""
