@@ -22,16 +22,12 @@ _EARLY = Entry("", "", "service", "all", "")
 _NO_LINKS = Links()
 
 
-def _is_early(state: State, unit: str) -> bool:
-    return state.services.links.get(unit, _NO_LINKS).is_early
-
-
 def _find_line(state: State, unit: str) -> Entry:
     name = state.services.links.get(unit, _NO_LINKS).beside or unit
     stem = name.rpartition(".")[0]
     lines = [line for line in state.init.entries if line.action == "service"]
     for wanted in name, stem, f"{stem}.sh", stem.partition("@")[0], "*":
-        if wanted == "*" and _is_early(state, name):
+        if wanted == "*" and state.services.links.get(name, _NO_LINKS).is_early:
             return _EARLY
         for line in lines:
             if wanted in list_services(line.command):
@@ -94,22 +90,20 @@ def is_starting(state: State, unit: str, node: int) -> bool:
     return order.verb is not Verb.STOP and not is_done
 
 
+def _precedes(state: State, first: str, second: str) -> bool:
+    """Return whether `first` starts before `second`. Before= and After= win over being early."""
+    one, other = (state.services.links.get(name, _NO_LINKS) for name in (first, second))
+    if second in one.before or first in other.after:
+        return first != second
+    return one.is_early and not (other.is_early or second in one.after or first in other.before)
+
+
 def _list_earlier(state: State, unit: str) -> set[str]:
-    links = state.services.links
-    is_late = not _is_early(state, unit)
-    earlier = {
-        name for name, its in links.items() if unit in its.before or (its.is_early and is_late)
-    }
-    return (earlier | {*links.get(unit, _NO_LINKS).after} & links.keys()) - {unit}
+    return {name for name in state.services.links if _precedes(state, name, unit)}
 
 
 def _list_later(state: State, unit: str) -> set[str]:
-    links = state.services.links
-    is_early = _is_early(state, unit)
-    later = {
-        name for name, its in links.items() if unit in its.after or (is_early and not its.is_early)
-    }
-    return (later | {*links.get(unit, _NO_LINKS).before} & links.keys()) - {unit}
+    return {name for name in state.services.links if _precedes(state, unit, name)}
 
 
 def _is_blocked(unit: str, list_blockers: Callable[[str], Iterable[str]]) -> bool:

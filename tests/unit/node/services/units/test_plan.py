@@ -67,6 +67,12 @@ def test_an_early_unit_runs_on_each_node_before_the_others() -> None:
     assert not plan.must_wait_to_start(members.state, "cron.service", 1)
 
 
+def test_an_early_unit_waits_for_the_unit_that_it_names() -> None:
+    members = Members(early=Links(after=("late.service",), is_early=True), late=Links())
+    assert plan.must_wait_to_start(members.state, "early.service", 1)
+    assert not plan.must_wait_to_start(members.state, "late.service", 1)
+
+
 def test_without_a_line_only_an_order_starts_a_unit() -> None:
     members = Members("", cron=Links())
     assert members.wanted(1) == []
