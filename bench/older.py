@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A baseline: the last version in which each node had a localhost of its own.
+"""A baseline: a version in which each node had a localhost of its own.
 
 The first use builds that version's kernel and root below build/older, which takes a quarter of an
 hour. Run this module to build without measuring.
