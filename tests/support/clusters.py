@@ -203,7 +203,8 @@ class Cluster:
 @contextlib.contextmanager
 def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     """Run a cluster of its own; afterwards nothing of it is left."""
-    number = ssi.json("start", str(count), "--new", *ssi.images.options, *words)["id"]
+    cpus = "--cpus", os.environ.get("TEST_CPUS", "1")
+    number = ssi.json("start", str(count), "--new", *ssi.images.options, *cpus, *words)["id"]
     cluster = Cluster(ssi, number, count)
     control = ssi.person.state / f"ssi/{number}/run/control"
     cluster.control = control if control.exists() else None

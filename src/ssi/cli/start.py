@@ -4,13 +4,14 @@
 from __future__ import annotations
 
 import argparse
+import os
 from pathlib import Path
 
 from ssi.cli import windows
 from ssi.cli.output import add_json, print_json, print_line, talk
 from ssi.cli.request import show_phase
 from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
-from ssi.common.errors import SsiError
+from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.totem import TOKEN_MS
@@ -42,6 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-i", "--initrd", type=Path, metavar="RAMDISK", help="ramdisk")
     parser.add_argument("-m", "--memory", metavar="SIZE",
                         help=f"memory of each node, like 400M or 1G ({MEMORY_MB}M)")  # fmt: skip
+    parser.add_argument("--cpus", metavar="N", help="CPUs of each node (1)")
     parser.add_argument("-c", "--cluster", type=parse_cluster, default=FIRST_ID,
                         help=f"the cluster's number (default {FIRST_ID})")  # fmt: skip
     parser.add_argument("--new", action="store_true", help="take a cluster number not used so far")
@@ -74,6 +76,18 @@ def _choose_memory(args: argparse.Namespace, config: Config) -> int:
     return max(mib, LEAST_MB)
 
 
+def _choose_cpus(args: argparse.Namespace, config: Config) -> int:
+    cpus = parse_setting("CPUS", args.cpus, "number of CPUs") or config.cpus or 1
+    if cpus > 1 and (args.guarded or config.guarded):
+        raise UsageError(
+            f"a guarded node cannot have {cpus} CPUs: UML's ptrace mode has one",
+            hint="say `--cpus 1`, or leave out --guarded and GUARDED",
+        )
+    if cpus > (there := len(os.sched_getaffinity(0))):
+        talk(f"each node gets {cpus} CPUs, but this host has {there}: the nodes will be slow")
+    return cpus
+
+
 def _image(option: Path | None, configured: Path | None, built: Path | None, what: str) -> Path:
     path = option or configured or built
     if path is None:
@@ -96,7 +110,7 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     for text in args.publish:
         parse_published(text)
     count = parse_number(args.count, "number of nodes", args.disks, MAX_NODE)
-    memory = _choose_memory(args, config)
+    memory, cpus = _choose_memory(args, config), _choose_cpus(args, config)
     swap = parse_setting("SWAP", args.swap, "swap") or config.swap_mib or SWAP_MB
     token = parse_setting("TOKEN", args.token, "token time") or config.token_ms
     given = args.kernel or config.kernel, args.initrd or config.ramdisk, args.root or config.root
@@ -108,7 +122,7 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     root = _image(args.root, config.root, built.root, "root")
     spec = ClusterSpec(
         id=find_free_cluster() if args.new else args.cluster, kernel=kernel, ramdisk=ramdisk,
-        root_source="", memory_mib=memory, disks=args.disks, swap_mib=swap,
+        root_source="", memory_mib=memory, disks=args.disks, swap_mib=swap, cpus=cpus,
         token_ms=token or (TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS),
         publish=tuple(args.publish), guarded=args.guarded or config.guarded,
         addresses=tuple(dict.fromkeys(args.address or [CLUSTER_ADDRESS])),

@@ -19,6 +19,7 @@ NUMBERS = {
     "MEMORY": ("memory_mib", partial(parse_mib, low=96, high=65536)),
     "SWAP": ("swap_mib", partial(parse_mib, low=1, high=65536)),
     "TOKEN": ("token_ms", partial(parse_number, low=100, high=60000)),
+    "CPUS": ("cpus", partial(parse_number, low=1, high=64)),
 }
 """Each key's field in Config, and the parser of the key and of its option."""
 GUARDED = "GUARDED"
@@ -42,6 +43,7 @@ class Config(Value):
     memory_mib: int | None = None
     swap_mib: int | None = None
     token_ms: int | None = None
+    cpus: int | None = None
     guarded: bool = False
     notes: tuple[str, ...] = ()
 

@@ -3,9 +3,9 @@
 
 The kernel of a node and the programs on it are processes of the host that take turns at each
 system call. On one CPU a turn is a context switch. On two, each turn must wake the idle
-CPU, and a program takes up to four times as long to start. A node can use only one CPU
-anyway, so the supervisor binds all of a node's processes to one CPU, and rebinds the node
-when that CPU is overloaded and another is idle.
+CPU, and a program takes up to four times as long to start. So the supervisor binds all of a
+node's processes to as many CPUs as the node has. It rebinds a node of one CPU when that CPU is
+overloaded and another is idle.
 """
 
 from __future__ import annotations
@@ -38,7 +38,9 @@ _IDLE = slice(3, 5)
 class Cpus:
     """The host's CPUs that this process may use."""
 
-    def __init__(self) -> None:
+    def __init__(self, each: int = 1) -> None:
+        """A node has `each` CPUs."""
+        self._each = each
         self._all = sorted(os.sched_getaffinity(0))
         random.shuffle(self._all)  # several clusters share the CPUs
         self._next = itertools.cycle(self._all)
@@ -46,9 +48,9 @@ class Cpus:
         """Node numbers by process group."""
 
     def place(self, node: int, group: int) -> None:
-        """Bind a node's process group to a CPU: its own, while there are enough."""
+        """Bind a node's process group to CPUs: its own, while there are enough."""
         self._nodes[group] = node
-        _pin(group, next(self._next))
+        _pin(group, set(itertools.islice(self._next, self._each)))
 
     def forget(self, group: int) -> None:
         """The node has ended."""
@@ -58,7 +60,7 @@ class Cpus:
         """Rebind nodes from overloaded to idle CPUs, until cancelled."""
         idle, used = _read_idle(), dict[int, float]()
         # A container's /proc/stat may number the CPUs differently, or omit them.
-        while len(measured := [one for one in self._all if one in idle]) > 1:
+        while self._each == 1 and len(measured := [one for one in self._all if one in idle]) > 1:
             await asyncio.sleep(POLL_S)
             before, idle = idle, _read_idle()
             shares = {one: (idle.get(one, 0) - before[one]) / (POLL_S * _TICKS) for one in measured}
@@ -70,7 +72,7 @@ class Cpus:
             })  # fmt: skip
             if group:
                 logger.info("node%d goes to CPU %d of the host", self._nodes[group], free)
-                _pin(group, free)
+                _pin(group, {free})
                 used = {}
 
     def _read_used(self, cpus: set[int]) -> dict[int, float]:
@@ -96,13 +98,13 @@ def find_crowded(used: Mapping[int, float]) -> int:
     return max(crowded, key=used.__getitem__, default=0)
 
 
-def _pin(group: int, cpu: int) -> None:
+def _pin(group: int, cpus: set[int]) -> None:
     # The second pass catches processes that were forked during the first.
     for _ in range(2):
         for pid in group_members(group):
             with contextlib.suppress(OSError):
                 for thread in os.listdir(f"/proc/{pid}/task"):
-                    os.sched_setaffinity(int(thread), {cpu})
+                    os.sched_setaffinity(int(thread), cpus)
 
 
 def _read_idle() -> dict[int, int]:

@@ -42,6 +42,8 @@ class ClusterSpec(Value):
     """The cluster addresses, which belong to no single node."""
     disks: int = 1
     """1: all nodes share a disk; 2: the storage nodes mirror their own disks."""
+    cpus: int = 1
+    """The CPUs of each node."""
 
     def to_json(self) -> str:
         """Return the spec in the format of from_json."""

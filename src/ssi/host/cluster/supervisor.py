@@ -85,7 +85,7 @@ class Supervisor:
         self.switch = switch
         self._key = read_key(self.place)
         self.faults = Faults()
-        self.cpus = Cpus()
+        self.cpus = Cpus(spec.cpus)
         self.publishing = Publishing(switch, spec.addresses, group)
         self.members: dict[int, Member] = {}
         self.changes = Changes()
@@ -236,7 +236,7 @@ class Supervisor:
             node=node, kernel=self.spec.kernel, ramdisk=self.spec.ramdisk, root=self._disk_of(node),
             swap=self.place.swap(node), memory_mib=self.spec.memory_mib,
             umid=f"n{node}-{os.getpid()}-{self._runs}", uml_dir=self.place.runtime / "uml",
-            guarded=self.spec.guarded,
+            guarded=self.spec.guarded, cpus=self.spec.cpus,
             extra=tuple(self._list_parameters(node)),
         )  # fmt: skip
         running: asyncio.Future[Member] = asyncio.get_running_loop().create_future()

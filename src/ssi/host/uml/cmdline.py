@@ -23,6 +23,7 @@ class NodeSpec(Value):
     uml_dir: Path
     guarded: bool = False
     """Whether the node's users are kept out of its kernel's memory."""
+    cpus: int = 1
     extra: tuple[str, ...] = ()
 
 
@@ -45,6 +46,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
     return [
         os.fspath(spec.kernel),
         f"mem={spec.memory_mib}M",
+        *[f"ncpus={spec.cpus}"] * (spec.cpus > 1),
         # Unique for each run: with a stale name UML silently takes a random one.
         f"umid={spec.umid}",
         f"uml_dir={spec.uml_dir}",
