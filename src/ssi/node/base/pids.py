@@ -18,7 +18,7 @@ import secrets
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from ssi.node.base.smallfiles import read_text, write_bytes
+from ssi.node.base.smallfiles import read_record, write_bytes
 
 logger = logging.getLogger(__name__)
 
@@ -35,6 +35,8 @@ NODE = Path("/proc/sys/kernel/node")
 MOST = 1 << 22
 
 POLL_S = 0.25
+IDLE_POLL_S = 2.0
+"""For a kernel that wraps within the range by itself, and has given no PID since the last check."""
 SPARE = 8192
 """The kernel may give this many PIDs between two checks."""
 
@@ -93,9 +95,11 @@ async def maintain_range(node: int) -> None:
     limit = first_pid(node) + RANGE - SPARE
     # An ssid that was killed may have left pid_max raised.
     HIGHEST.write_text(f"{first_pid(node) + RANGE}\n")
+    wraps, before, last = FIRST.exists(), -1, 0
     while True:
-        await asyncio.sleep(POLL_S)  # no event reports the counter
-        last = int(read_text(LAST))
+        # No event reports the counter.
+        await asyncio.sleep(IDLE_POLL_S if wraps and last == before else POLL_S)
+        before, last = last, int(read_record(LAST))
         if last >= limit or last < first_pid(node):
             logger.info("PIDs begin again: the last PID was %d", last)
             LAST.write_text(f"{first_pid(node)}\n")

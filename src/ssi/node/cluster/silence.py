@@ -85,8 +85,9 @@ def _follow(counters: Counters, report: Report) -> None:
 def watch(counters: Counters, report: Report) -> None:
     """Call `report` twice a second while corosync looks for a ring; return when corosync ends."""
     with contextlib.suppress(CorosyncError):
+        sent = counters.count_joins()
         while True:
-            sent = counters.count_joins()
             time.sleep(POLL_S)
             if counters.count_joins() != sent:
                 _follow(counters, report)
+                sent = counters.count_joins()
