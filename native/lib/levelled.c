@@ -2,10 +2,10 @@
 /*
  * levelled.so: loaded into the descendants of bash-ll, so their programs may start on other nodes.
  *
- * While another node would serve a new process better, ssid keeps a file that lists the programs
- * not worth placing (src/ssi/node/services/leveller/placing.py). The library then starts a program through
- * PLACE, which asks ssid, and becomes the program or its ghost. Without the file, the library costs
- * one system call for each program.
+ * ssid keeps a file with the length of the run queue from which another node would serve a new
+ * process better, and with the programs not worth placing (src/ssi/node/services/leveller/programs.py).
+ * With so long a queue, the library starts a program through PLACE, which asks ssid, and becomes the
+ * program or its ghost. The library also tells ssid of forks, which may be workers.
  *
  * Between vfork() and exec the memory is the parent's: nothing here is kept or allocated.
  */
@@ -15,6 +15,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <pthread.h>
 #include <sched.h>
 #include <spawn.h>
 #include <stdbool.h>
@@ -31,16 +32,23 @@
 #ifndef STAYING
 #define STAYING "/run/ssi/staying"
 #endif
+#ifndef FORKS
+#define FORKS "/run/ssi/forks"
+#endif
+#ifndef LOADAVG
+#define LOADAVG "/run/ssi/proc/loadavg" /* the kernel's own: the cluster's /proc would ask ssid */
+#endif
 #ifndef PLACE
 #define PLACE "/usr/lib/ssi/place"
 #endif
 
 enum {
-	BITS = 32768,	/* of the file: one for each remainder of an inode's number */
+	BITS = 32768,	/* of the file: one for each remainder of an inode's number; then the queue's length */
 	OURS = 3,	/* words before the program's argv: "place", the inode, the path */
 	MOST_WORDS = 4096,
 	NUMBER = 24,	/* characters */
 	LINE = 8192,
+	LOADAVG_SIZE = 128,
 };
 
 typedef int execute_function(const char *, char *const *, char *const *);
@@ -57,12 +65,24 @@ struct child {
 static execute_function *execute_by_path;
 static spawn_function *spawn, *spawn_by_path;
 
+/* ssid watches the file. */
+static void tell_of_fork(void)
+{
+	const int before = errno;
+	const long fd = syscall(__NR_openat, AT_FDCWD, FORKS, O_RDONLY | O_CLOEXEC);
+
+	if (fd >= 0)
+		(void)syscall(__NR_close, fd);
+	errno = before;
+}
+
 /* Early: the dynamic linker is not to be called between vfork() and exec. */
 static void __attribute__((constructor)) find_functions(void)
 {
 	execute_by_path = (execute_function *)(uintptr_t)dlsym(RTLD_NEXT, "execvpe");
 	spawn = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawn");
 	spawn_by_path = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawnp");
+	(void)pthread_atfork(NULL, tell_of_fork, NULL);
 }
 
 /* AddressSanitizer refuses to start behind a preloaded library, which might replace malloc(). */
@@ -72,6 +92,19 @@ const char *__asan_default_options(void) // NOLINT
 	return "verify_asan_link_order=0";
 }
 
+/* Returns how many threads besides the caller are on the run queue. */
+static long count_runnable(void)
+{
+	CLOSED const int fd = open(LOADAVG, O_RDONLY | O_CLOEXEC);
+	char text[LOADAVG_SIZE] = { 0 };
+	const char *word;
+
+	if (fd < 0 || read(fd, text, sizeof(text) - 1) < 0)
+		return 0;
+	word = memrchr(text, ' ', strcspn(text, "/"));
+	return word ? strtol(word, NULL, 10) - 1 : 0;
+}
+
 /* Whether the daemon is to be asked about a program; if so, `file` has the program's status. */
 static bool is_asked_about(const char *path, struct stat *file)
 {
@@ -79,7 +112,7 @@ static bool is_asked_about(const char *path, struct stat *file)
 	unsigned char byte;
 	uint64_t bit;
 
-	if (staying < 0 || stat(path, file))
+	if (staying < 0 || pread(staying, &byte, 1, BITS / 8) != 1 || count_runnable() < byte || stat(path, file))
 		return false;
 	bit = file->st_ino % BITS;
 	return pread(staying, &byte, 1, (off_t)(bit / 8)) == 1 && !(byte >> (bit % 8) & 1);

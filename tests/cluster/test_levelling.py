@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import json
 from collections.abc import Iterator
@@ -209,6 +210,57 @@ def test_make_uses_all_nodes(calm_trio: Cluster) -> None:
     said = calm_trio.run(1, "bash-ll", "-c", "nproc; make -s -j$(nproc) -f /var/tmp/Makefile")
     assert said.split()[0] == "3"
     assert set(said.split()[1:]) == ALL
+
+
+# Computes for so many seconds, and prints its node and its parent.
+JOB = """\
+#!/usr/bin/python3 -S
+import os, sys, time
+while time.process_time() < float(sys.argv[1]):
+    pass
+os.write(1, f"{os.uname().nodename} {os.getppid()}\\n".encode())
+"""
+
+
+def run_jobs(cluster, command):
+    """Run `command` below bash-ll with a new program `./job`; return the words of each line."""
+    cluster.write_program("/var/tmp/job", JOB)
+    said = cluster.run(1, "bash-ll", "-c", f"cd /var/tmp; {command}; exit")
+    return [line.split() for line in said.splitlines()]
+
+
+def test_jobs_shorter_than_a_report_are_dealt_out_evenly(calm_trio):
+    jobs = run_jobs(calm_trio, "yes 0.2 | head -n 45 | xargs -P3 -n1 ./job")
+    counts = collections.Counter(node for node, _ in jobs)
+    assert all(counts[node] >= 7 for node in ALL), counts
+
+
+def test_jobs_that_run_one_after_the_other_stay(calm_trio):
+    jobs = run_jobs(calm_trio, "for i in {1..10}; do ./job 0.2; done")
+    assert [node for node, _ in jobs] == ["node1"] * 10
+
+
+def test_a_recursive_make_uses_all_nodes(calm_trio):
+    install_make(calm_trio)
+    rules = "all: a b c\na b c:\n\tcd . && $(MAKE) 1 2 3 4 5 6\n1 2 3 4 5 6:\n\t./job 0.3\n"
+    calm_trio.write_program("/var/tmp/Makefile", rules)
+    counts = collections.Counter(node for node, _ in run_jobs(calm_trio, "make -s -j3"))
+    assert all(counts[node] >= 3 for node in ALL), counts
+
+
+def test_the_jobs_of_a_program_on_another_node_spread_and_keep_their_parent(calm_trio):
+    loop = "echo parent $$; for i in 1 2 3 4; do ./job 0.4 & done; wait"
+    (_, parent), *jobs = run_jobs(calm_trio, f"onnode 2 bash -c '{loop}'")
+    assert {node for node, _ in jobs} == {"node2", "node3"}
+    assert [its for _, its in jobs] == [parent] * 4
+
+
+def test_a_program_that_was_light_spreads_again_once_it_works(calm_trio):
+    calm_trio.run(1, "cp", "/bin/dash", "/var/tmp/worker")
+    light = "./job 1 & sleep 0.3; for i in {1..9}; do ./worker -c :; done; wait"
+    work = "i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done; exec uname -n"
+    busy = f"seq 30 | xargs -P3 -n1 ./worker -c '{work}'"
+    assert {line[0] for line in run_jobs(calm_trio, f"{light}; {busy}")} == ALL
 
 
 def test_make_stays_on_a_busy_node_and_its_jobs_begin_elsewhere(calm_trio: Cluster) -> None:

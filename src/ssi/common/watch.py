@@ -10,22 +10,23 @@ from collections.abc import Iterable
 from pathlib import Path
 
 IN_MODIFY = 0x2
+IN_OPEN = 0x20
 IN_MOVED_TO = 0x80
 IN_CREATE = 0x100
 IN_DELETE_SELF = 0x400
+CHANGES = IN_MODIFY | IN_MOVED_TO | IN_CREATE | IN_DELETE_SELF
 
 
 class Watch:
     """Watches files for writing, directories for new files and for writing to any in them."""
 
-    def __init__(self, paths: Iterable[Path]) -> None:
+    def __init__(self, paths: Iterable[Path], mask: int = CHANGES) -> None:
         libc = ctypes.CDLL(None, use_errno=True)
         self._fd = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         if self._fd < 0:
             number = ctypes.get_errno()
             raise OSError(number, f"inotify: {os.strerror(number)}")
         for path in paths:
-            mask = IN_MODIFY | IN_MOVED_TO | IN_CREATE | IN_DELETE_SELF
             if libc.inotify_add_watch(self._fd, os.fsencode(path), mask) < 0:
                 number = ctypes.get_errno()
                 os.close(self._fd)

@@ -3,16 +3,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from ssi.common.watch import IN_OPEN, Watch
 from ssi.host.build import native
 from ssi.host.build.compiled import SHARED
 from ssi.host.paths import NATIVE
-from ssi.node.services.leveller.placing import BITS, Placing, find_program
+from ssi.node.base.smallfiles import is_readable
+from ssi.node.services.leveller.programs import BITS, Programs, find_programs
 
 SAY = "#!/bin/sh\nshift\necho placed $*\n"
 STARTS = {
@@ -36,7 +39,9 @@ class Library:
         place = directory / "place"
         place.write_text(SAY)
         place.chmod(0o755)
-        flags = (*SHARED, *native.WARNINGS, f'-DSTAYING="{self.file}"', f'-DPLACE="{place}"')
+        self.loadavg, self.forks = directory / "loadavg", directory / "forks"
+        paths = {"STAYING": self.file, "PLACE": place, "LOADAVG": self.loadavg, "FORKS": self.forks}
+        flags = (*SHARED, *native.WARNINGS, *(f'-D{name}="{paths[name]}"' for name in paths))
         native.compile_program(NATIVE / "lib/levelled.c", directory / "levelled.so", flags)
         self._environment = {"PATH": "/usr/bin:/bin", "LD_PRELOAD": f"{directory}/levelled.so"}
 
@@ -53,7 +58,7 @@ def library(tmp_path_factory: pytest.TempPathFactory) -> Library:
 
 @pytest.mark.parametrize("way", STARTS)
 def test_each_way_to_start_a_program(library: Library, way: str) -> None:
-    library.file.write_bytes(bytes(BITS // 8))
+    library.file.write_bytes(bytes(BITS // 8 + 1))
     begun = [sys.executable, "-S", "-c", STARTS[way]]
     assert library.run(*begun).startswith("placed /")
     library.file.unlink()
@@ -61,7 +66,7 @@ def test_each_way_to_start_a_program(library: Library, way: str) -> None:
 
 
 def test_a_shell_and_what_searches_the_path(library: Library) -> None:
-    library.file.write_bytes(bytes(BITS // 8))
+    library.file.write_bytes(bytes(BITS // 8 + 1))
     assert "placed /usr/bin/echo echo 1 2" in library.run("env", "echo", "1 2")
     assert "No such file" in library.run("env", "no-such-program")
     library.file.unlink()
@@ -69,24 +74,41 @@ def test_a_shell_and_what_searches_the_path(library: Library) -> None:
 
 
 def test_what_is_light_stays(library: Library) -> None:
-    placing = Placing(library.file)
-    placing.update(asks=True)
+    programs = Programs(library.file)
+    programs.update(0)
     assert library.run("env", "echo", "1").startswith("placed")
-    placing.learn(Path("/bin/echo").stat().st_ino, light=True)
+    programs.learn(Path("/bin/echo").stat().st_ino, light=True)
     assert library.run("env", "echo", "1") == "1\n"
     assert library.run("env", "cat", "/dev/null").startswith("placed")
     with subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE) as cat:
-        placing.learn_working(find_program(cat.pid))
-        assert cat.stdin
-        cat.stdin.close()
-    placing.learn(Path("/bin/cat").stat().st_ino, light=True)
+        [inode] = find_programs([cat.pid, 0])
+    programs.learn(inode, light=False)
+    programs.learn(inode, light=True)
     assert library.run("env", "cat", "/dev/null").startswith("placed")
-    placing.update(asks=False)
+    programs.keep(inode)
     assert library.run("env", "cat", "/dev/null") == ""
+    programs.update(None)
+    assert library.run("env", "head", "/dev/null") == ""
+
+
+@pytest.mark.parametrize(("runnable", "asks"), [(1, False), (2, False), (3, True), (120, True)])
+def test_the_library_asks_only_with_a_long_run_queue(library, runnable, asks):
+    Programs(library.file).update(2)
+    library.loadavg.write_text(f"7.00 0.58 0.59 {runnable}/467 32790\n")
+    assert library.run("env", "echo", "1").startswith("placed") == asks
+
+
+def test_the_library_tells_of_a_fork(library):
+    library.forks.touch()
+    with contextlib.closing(Watch([library.forks], IN_OPEN)) as forks:
+        library.run(sys.executable, "-S", "-c", "pass")
+        assert not is_readable(forks.fileno())
+        library.run(sys.executable, "-S", "-c", "import os; os.fork()")
+        assert is_readable(forks.fileno())
 
 
 def test_what_runs_as_another_user_stays(library: Library, tmp_path: Path) -> None:
-    library.file.write_bytes(bytes(BITS // 8))
+    library.file.write_bytes(bytes(BITS // 8 + 1))
     program = tmp_path / "program"
     program.write_bytes(Path("/bin/echo").read_bytes())
     program.chmod(0o4755)

@@ -24,7 +24,7 @@ STATE, PARENT, GROUP, SESSION, FLAGS = 0, 1, 2, 3, 6
 _USER, _SYSTEM, NICE, THREADS, START, PAGES, EXIT_CODE = 11, 12, 16, 17, 19, 21, 49
 
 _EXITING = 0x4
-_NOT_EXECUTED = 0x40
+NOT_EXECUTED = 0x40
 _KILLED = 1 << (signal.SIGKILL - 1)
 _RANGE = re.compile(rb"([0-9a-f]+)-[0-9a-f]+ ")
 
@@ -139,7 +139,7 @@ def is_ending(pid: int) -> bool:
 
 def is_fork(pid: int) -> bool:
     """Return whether a process still runs its parent's program: an exec may be about to follow."""
-    return has_flag(pid, _NOT_EXECUTED)
+    return has_flag(pid, NOT_EXECUTED)
 
 
 def has_flag(pid: int, flag: int) -> bool:

@@ -72,6 +72,9 @@ class Births:
         try:
             with on_failure(lambda: self._bodies.apply(body, on_drop)), releasing(program):
                 above = await self._bodies.place(body, [parent], session, program.group)
+                if above.is_for_visitors and request.named:
+                    # No user has asked for this node, so the program must not lose its parent.
+                    raise OSError(errno.EEXIST, "taken", f"the PID of parent {parent}")
                 if above.is_for_visitors:
                     program = dataclasses.replace(program, session=True, group=LEADS)
                 await self._open_all(body, descriptors, fds)

@@ -103,6 +103,8 @@ async def _show_loads(call: Invocation) -> int:
         loads = {wanted: loads[wanted]}
     shown = [{"node": node, **dataclasses.asdict(load), "cost": round(load.cost, 2)}
              for node, load in sorted(loads.items())]  # fmt: skip
+    for one in shown:
+        del one["guests"]
     text = "".join(f"{node}: {load.wanted:.2f}\n" for node, load in sorted(loads.items()))
     return await call.emit(shown, text)
 

@@ -79,15 +79,13 @@ class Onnode:
         if len(request.argv) < 4 or not re.fullmatch("[0-9]{1,20}", request.argv[1]):
             raise UsageError("place INODE PATH WORD...: native/lib/levelled.c calls this applet")
         inode, program = int(request.argv[1]), list(request.argv[2:])
-        placement = self._leveller.place(inode, program[0], request.pid)
-        options = argparse.Namespace(node=placement.node, pin=False)
         try:
-            status = await self._run(request, output, options, program)
+            with self._leveller.place(inode, program[0], request.pid) as node:
+                options = argparse.Namespace(node=node, pin=False)
+                return await self._run(request, output, options, program)
         except NotStarted as error:
             logger.info("%s begins here: %s", program[0], error)
             return _begin_here(request, output, program, pin=False)
-        placement.end()
-        return status
 
     async def _run(
         self, request: Request, output: Output, options: argparse.Namespace, command: list[str]

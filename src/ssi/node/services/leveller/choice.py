@@ -8,7 +8,7 @@ reasons.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated
 
 from ssi.common.errors import ProtocolError
@@ -28,6 +28,10 @@ THRASHING = 10.0
 """... and this many times as slow with no free memory."""
 
 YOUNG_S = 1.0
+YOUNG_WORKER_S = 0.1
+WORKER_S = 1.0
+"""A worker is expected to run for at least so long: its program has forked it to share work."""
+
 REST_S = 5.0
 """How long a process stays after a move."""
 
@@ -49,6 +53,8 @@ class Load(Record):
     """The speed of one CPU, relative to other nodes' CPUs."""
     memory_mib: Annotated[int, range(1, 2**40)]
     free_mib: Natural
+    guests: tuple[tuple[int, float], ...] = ()
+    """For busy processes of other nodes: the PID, and its part of `wanted` with its descendants."""
 
     def __post_init__(self) -> None:
         """Raise ProtocolError if no node can have this load."""
@@ -59,6 +65,14 @@ class Load(Record):
         """Return the load with one process more; negative values take a process away."""
         free = min(self.memory_mib, max(0, self.free_mib - memory_mib))
         return dataclasses.replace(self, wanted=max(0.0, self.wanted + wanted), free_mib=free)
+
+    def without(self, is_meant: Callable[[int], bool]) -> Load:
+        """Return the load without the guests whose PIDs are meant."""
+        gone = [guest for guest in self.guests if is_meant(guest[0])]
+        if not gone:
+            return self
+        rest = tuple(guest for guest in self.guests if guest not in gone)
+        return dataclasses.replace(self.add(-sum(part for _, part in gone)), guests=rest)
 
     @property
     def has_room(self) -> bool:
@@ -87,11 +101,20 @@ class Job(Record):
     has_moved: bool = False
     avoids: Natural = 0
     """The node that the process must not go to; 0: there is none."""
+    is_worker: bool = False
+    """Whether the process is a fork that computes in its parent's program."""
+
+    @property
+    def stays_s(self) -> float:
+        """How long the process stays at least."""
+        if self.has_moved:
+            return REST_S
+        return YOUNG_WORKER_S if self.is_worker else YOUNG_S
 
     @property
     def is_rested(self) -> bool:
         """Whether the process has run here for long enough."""
-        return self.here_s >= (REST_S if self.has_moved else YOUNG_S)
+        return self.here_s >= self.stays_s
 
     @property
     def price_s(self) -> float:
@@ -115,7 +138,8 @@ def estimate_gain(job: Job, here: Load, there: Load) -> float:
     with_it = there.add(job.wanted, job.memory_mib)
     if not with_it.has_room or with_it.add(PHANTOM).cost * WORTH > here.cost:
         return 0.0
-    return job.ran_s * (here.cost - with_it.cost) - job.price_s
+    rest_s = max(job.ran_s, WORKER_S * job.is_worker)
+    return rest_s * (here.cost - with_it.cost) - job.price_s
 
 
 def choose_move(jobs: Iterable[Job], here: Load, others: Mapping[int, Load]) -> Move | None:

@@ -6,17 +6,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.errors import SsiError
 from ssi.common.wire import Record
+from ssi.node.base.pids import origin_of
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Load
 from ssi.node.services.leveller.gossip import Gossip, Rumor
-from ssi.node.services.leveller.measuring import Meter, has_ended
+from ssi.node.services.leveller.measuring import Meter
 
 GOSSIP_S = 1.0
 SETTLES_S = 1.5
@@ -31,7 +32,7 @@ class Expected(Record):
     wanted: float
     """CPUs that the process would use."""
     pid: int | None
-    """For a new process, the local PID of the process or its ghost: the two end together."""
+    """The PID of a program that has begun there, whose end this node sees."""
 
 
 class SpreadLoads(Request[None], kind="loads"):
@@ -41,8 +42,10 @@ class SpreadLoads(Request[None], kind="loads"):
 class Loads:
     """The loads that this node knows."""
 
-    def __init__(self, cluster: Cluster, ics: Ics) -> None:
-        self.meter = Meter()
+    def __init__(self, cluster: Cluster, ics: Ics, is_away: Callable[[int], bool]) -> None:
+        """`is_away` tells whether a process of this node runs on another node."""
+        self.meter = Meter(cluster.node)
+        self._is_away = is_away
         self._cluster = cluster
         self._ics = ics
         self._gossip = Gossip(cluster.node)
@@ -65,28 +68,35 @@ class Loads:
         """Count a process sent to `node` until that node can have seen it, or the process ends."""
         self._expected.append(Expected(time.monotonic(), node, wanted, pid))
 
-    def forget_ended(self, beginning: int) -> None:
-        """Drop the load of processes that ended since the last look, and of process `beginning`."""
-        self.meter.forget_ended(beginning)
-        self._expected = [
-            one
-            for one in self._expected
-            if one.pid is None or not (one.pid == beginning or has_ended(one.pid))
-        ]
+    def forget(self, pid: int) -> None:
+        """Count a process no longer, because it has ended."""
+        self._expected = [one for one in self._expected if one.pid != pid]
 
     def list_all(self) -> dict[int, Load]:
-        """Return the nodes' loads, including processes that are on their way."""
-        self._gossip.put(self._cluster.node, self.meter.load, self.meter.measured_s)
+        """Return the nodes' loads, with the jobs that this node has started and ended since."""
+        own = self._cluster.node
+        self._gossip.put(own, self.meter.load, self.meter.measured_s)
         fresh = self._gossip.list_fresh(self.members, time.monotonic())
-        loads = {node: news.load for node, news in fresh.items()}
         self._expected = [
             one
             for one in self._expected
             if one.node in fresh and fresh[one.node].seen_s < one.sent_s + SETTLES_S
         ]
+        counted = {one.pid for one in self._expected}
+
+        def is_outdated(pid: int) -> bool:
+            return pid in counted or (origin_of(pid) == own and not self._is_away(pid))
+
+        loads = {node: news.load.without(is_outdated) for node, news in fresh.items()}
         for one in self._expected:
             loads[one.node] = loads[one.node].add(one.wanted)
         return loads
+
+    def list_foreign(self) -> dict[int, Load]:
+        """Return the nodes' loads as they would be if all of this node's jobs there ended."""
+        fresh = self._gossip.list_fresh(self.members, time.monotonic()).items()
+        own = self._cluster.node
+        return {node: news.load.without(lambda pid: origin_of(pid) == own) for node, news in fresh}
 
     def find_least(self) -> int:
         """Return the node where one more process is served best."""

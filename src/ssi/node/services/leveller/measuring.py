@@ -3,24 +3,34 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import dataclasses
 import os
 import time
 from collections.abc import Collection
 
-from ssi.node.base.pids import RANGE
-from ssi.node.base.processes import HZ, PAGES, STATE, THREADS, count_ran_s, list_pids, state_of
-from ssi.node.base.smallfiles import read_text
+from ssi.node.base import processes as proc
+from ssi.node.base.pids import RANGE, origin_of
+from ssi.node.base.smallfiles import read_record, read_text
 from ssi.node.services.leveller.choice import YOUNG_S, Job, Load
 
 PAGE_KIB = 4
 STAT = 4096
 QUIET = 0.1
-"""A share of all CPUs: below this use, the meter examines no process."""
+"""A share of one CPU: below this use, the meter examines no process."""
 
-KEPT, NEW = 5 / 8, 3 / 8
-"""How an average goes on from one look to the next."""
+KEPT = 5 / 8
+"""The share of an average that is left after a second."""
+
+FRESH_S = 0.04
+"""A fork that has used less CPU time than this is probably on its way to an exec."""
+
+LEAST = 0.01
+"""A share of a CPU: a process that wants less sleeps."""
+
+GUESTS = 32
+"""A load names at most this many guests."""
 
 VIRTUAL = "User Mode Linux"
 LOOP = 20000
@@ -41,22 +51,42 @@ class Process:
     ran_s: float = 0.0
     wanted: float = 0.0
     memory_mib: int = 0
+    name: str = ""
+    parent: int = 0
+    is_running: bool = False
+    """Whether the process was on the run queue, or waited for a disk or one of the root's locks."""
+    is_fork: bool = False
 
     def look(self, now_s: float) -> None:
         """Update the process's figures; raises OSError when the process is gone."""
-        fields = os.pread(self.file, STAT, 0).decode(errors="replace").rpartition(")")[2].split()
-        ran_s = count_ran_s(fields)
+        head, _, rest = os.pread(self.file, STAT, 0).decode(errors="replace").rpartition(")")
+        fields = rest.split()
+        ran_s = proc.count_ran_s(fields)
         # A process that waits for a CPU would use a whole CPU.
-        want = 1.0 if fields[STATE] == "R" else 0.0
+        want = 1.0 if fields[proc.STATE] == "R" else 0.0
         if self.seen_s:
-            want = max(want, (ran_s - self.ran_s) / max(now_s - self.seen_s, 1 / HZ))
+            passed_s = max(now_s - self.seen_s, 1 / proc.HZ)
             # An arriving process gets the time that it has used on other nodes at once.
-            want = min(want, int(fields[THREADS]))
-            want = KEPT * self.wanted + NEW * want
+            want = min(max(want, (ran_s - self.ran_s) / passed_s), int(fields[proc.THREADS]))
+            kept = min(KEPT**passed_s, self.age_s / (self.age_s + passed_s))
+            want = kept * self.wanted + (1 - kept) * want
         else:
             self.first_s = now_s
         self.wanted, self.ran_s, self.seen_s = want, ran_s, now_s
-        self.memory_mib = int(fields[PAGES]) * PAGE_KIB // 1024
+        self.memory_mib = int(fields[proc.PAGES]) * PAGE_KIB // 1024
+        self.name, self.parent = head.partition("(")[2], int(fields[proc.PARENT])
+        self.is_running = fields[proc.STATE] in "RD"
+        self.is_fork = bool(int(fields[proc.FLAGS]) & proc.NOT_EXECUTED)
+
+    @property
+    def age_s(self) -> float:
+        """For how long the meter has known the process at the last look."""
+        return self.seen_s - self.first_s
+
+    @property
+    def is_worker(self) -> bool:
+        """Whether the process is a fork that computes."""
+        return self.is_fork and self.ran_s >= FRESH_S
 
 
 def measure_speed() -> float:
@@ -92,70 +122,83 @@ def parse_busy(text: str) -> tuple[int, int]:
     return sum(ticks) - ticks[3] - ticks[4], sum(ticks)
 
 
-def has_ended(pid: int) -> bool:
-    """Return whether a process has ended, even if its parent has not reaped it."""
-    return state_of(pid) in "ZX"
+def count_runnable() -> int:
+    """Return how many threads are on this kernel's run queues, without the caller."""
+    return int(read_record("/proc/loadavg").split()[3].partition("/")[0]) - 1
 
 
 class Meter:
     """Measures this node's load."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: int) -> None:
+        self._node = node
         self.speed = measure_speed()
         self.cpus = os.cpu_count() or 1
         self.processes: dict[int, Process] = {}
         self._ticks = parse_busy(read_text("/proc/stat"))
-        self.measured_s = time.monotonic()
-        self.load = self._measure()
+        self._measure()
 
     def look(self, hidden: Collection[int]) -> None:
         """Measure the load, without the `hidden` processes."""
         busy, passed = parse_busy(read_text("/proc/stat"))
         share = (busy - self._ticks[0]) / max(1, passed - self._ticks[1])
         self._ticks = busy, passed
-        if share < QUIET and self.load.has_room:
+        if share * self.cpus < QUIET and self.load.has_room:
             self.close()
         else:
-            self._scan_processes(hidden)
-        self.measured_s = time.monotonic()
-        self.load = self._measure()
+            self._scan_processes(hidden, ())
+        self._measure()
+
+    def glance(self, hidden: Collection[int]) -> None:
+        """Measure the load as `look` does, but assume that old sleepers still sleep."""
+        known = self.processes.values()
+        asleep = {one.pid for one in known if one.wanted < LEAST and one.age_s >= YOUNG_S}
+        self._scan_processes(hidden, asleep)
+        self._measure()
 
     @property
     def young(self) -> float:
         """The load of processes that have just begun, and may end in a moment.
 
-        No process leaves or begins elsewhere because of this load; nodes that may send a process
-        are told the whole load.
+        No process leaves because of this load; nodes that may send a process are told the whole
+        load.
         """
-        return sum(
-            process.wanted
-            for process in self.processes.values()
-            if process.seen_s - process.first_s < YOUNG_S
-        )
-
-    def forget_ended(self, beginning: int) -> None:
-        """Drop the load of processes that ended since the last look, and of process `beginning`.
-
-        These processes may have had much of the memory, too.
-        """
-        wanting = [pid for pid, process in self.processes.items() if process.wanted]
-        self._forget([pid for pid in wanting if pid == beginning or has_ended(pid)])
-        self.load = self._measure()
+        known = self.processes.values()
+        return sum(one.wanted for one in known if not describe(one, one.seen_s, None).is_rested)
 
     def close(self) -> None:
         """Stop watching all processes."""
         self._forget(set(self.processes))
 
-    def _measure(self) -> Load:
-        total, free = parse_meminfo(read_text("/proc/meminfo"))
+    def _measure(self) -> None:
+        total, free = parse_meminfo(read_record("/proc/meminfo"))
         wanted = sum((process.wanted for process in self.processes.values()), 0.0)
-        return Load(round(wanted, 2), self.cpus, self.speed, total, free)
+        self.load = Load(round(wanted, 2), self.cpus, self.speed, total, free, self._list_guests())
+        self.measured_s = time.monotonic()
 
-    def _scan_processes(self, hidden: Collection[int]) -> None:
+    def _list_guests(self) -> tuple[tuple[int, float], ...]:
+        parts: dict[int, float] = collections.defaultdict(float)
+        for process in self.processes.values():
+            if process.wanted >= LEAST and (guest := self._find_guest(process)):
+                parts[guest] += process.wanted
+        busiest = sorted(parts, key=parts.__getitem__, reverse=True)[:GUESTS]
+        return tuple((pid, round(parts[pid], 2)) for pid in busiest)
+
+    def _find_guest(self, process: Process) -> int:
+        """Return the process or its nearest ancestor that is another node's; 0 if none is."""
+        for _ in self.processes:  # a reused PID could close a circle
+            if origin_of(process.pid) != self._node:
+                return process.pid
+            if process.parent not in self.processes:
+                break
+            process = self.processes[process.parent]
+        return 0
+
+    def _scan_processes(self, hidden: Collection[int], skipped: Collection[int]) -> None:
         now_s = time.monotonic()
-        pids = {pid for pid in list_pids() if pid >= RANGE} - set(hidden)
+        pids = {pid for pid in proc.list_pids() if pid >= RANGE} - set(hidden)
         self._forget(self.processes.keys() - pids)
-        for pid in pids:
+        for pid in pids.difference(skipped):
             try:
                 if pid not in self.processes:
                     file = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
@@ -176,5 +219,5 @@ def describe(process: Process, now_s: float, moved_s: float | None) -> Job:
     start_s = process.first_s if moved_s is None else moved_s
     return Job(
         process.pid, process.wanted, process.ran_s, now_s - start_s, process.memory_mib,
-        has_moved=moved_s is not None,
+        has_moved=moved_s is not None, is_worker=process.is_worker,
     )  # fmt: skip

@@ -1,64 +1,74 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The choice of a node for a program that a process below bash-ll executes (native/lib/levelled.c).
 
-A file in the userland exists when another node would serve a new process better. The file marks the
-programs that the library need not ask about: programs that were seen to use hardly any CPU
-time. Without the file, and for the marked programs, an exec is an ordinary exec.
+This node's load is its run queue at this moment. Another node's load is its last report, corrected
+by the jobs that this node has started and ended there.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
+import dataclasses
+import os
 import time
-from collections.abc import Callable, Iterator, Mapping
-from pathlib import Path
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from ssi.common.wire import Value
-from ssi.node.base.listening import DIRECTORY
-from ssi.node.base.processes import STATE, count_ran_s, read_stat
-from ssi.node.base.smallfiles import read_record, write_bytes
+from ssi.node.base.pids import origin_of
+from ssi.node.base.processes import GROUP, PARENT, SESSION, read_stat
+from ssi.node.base.smallfiles import closing_fd, read_record
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import by_own_thread
+from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
+from ssi.node.process.location import Locator
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Load
-from ssi.node.userland.root import SYSROOT
+from ssi.node.services.leveller.loads import Loads
+from ssi.node.services.leveller.measuring import Process
+from ssi.node.services.leveller.programs import Programs, find_programs
 
-FILE = DIRECTORY / "staying"
-BITS = 32768
-"""As in native/lib/levelled.c."""
+WORTH_S = 0.05
+"""A run that is shorter gains nothing on another node. A start there takes about as long again."""
 
-POLL_S = 0.3
-WORKS_S = 0.1
-"""CPU time that a program worth asking about has used after POLL_S, unless it is runnable."""
+LONGEST_QUEUE = 255
 
-FORGOTTEN_S = 300.0
-"""After this time the library asks again about a program that was light."""
-
-LOCAL = ("usr/bin/hostname", "usr/bin/uname", "usr/lib/ssi/command", "usr/bin/onnode")
-"""Programs that always begin where they are called: they tell of the node, or ask its daemon."""
+PLACE = "place"
+"""The name of a process that asks where its program begins."""
 
 DISPATCHERS = frozenset({"make", "gmake", "ninja", "xargs", "parallel"})
-"""Programs that stay where they are called: elsewhere, their jobs could not be placed."""
+"""Programs that stay where they are called: from elsewhere, their jobs could not use this node."""
+
+SHELLS = frozenset({"sh", "dash", "bash"})
+"""Programs that begin where they are called, because their commands may be dispatchers."""
 
 
-def choose_node(loads: Mapping[int, Load], own: int) -> int:
-    """Return where a new process that works begins."""
-    if own not in loads:
-        return own
-    return choice.choose_place(1.0, 0, loads, own) or own
+def choose_node(loads: Mapping[int, Load], own: int, queue: float) -> int:
+    """Return where a new process begins, if `queue` processes run on node `own`."""
+    now = {**loads, own: dataclasses.replace(loads[own], wanted=queue)}
+    return choice.choose_place(1.0, 0, now, own) or own
 
 
-def is_crowded(loads: Mapping[int, Load], own: int) -> bool:
-    """Return whether the next process but one would be better off elsewhere."""
-    return own in loads and choose_node({**loads, own: loads[own].add(1.0)}, own) != own
+def find_limit(loads: Mapping[int, Load], own: int) -> int | None:
+    """Return the shortest run queue at which a new process begins elsewhere; None if none."""
+    others = {node: load for node, load in loads.items() if node != own}
+    if own not in loads or not (best := choice.choose_place(1.0, 0, others, None)):
+        return None
+    both = {own: loads[own], best: loads[best]}
+    queues = range(LONGEST_QUEUE + 1)
+    return next((queue for queue in queues if choose_node(both, own, queue) != own), None)
 
 
-def find_local() -> Iterator[int]:
-    """Yield the inodes of programs that tell of the node where they run."""
-    for name in LOCAL:
-        with contextlib.suppress(OSError):
-            yield (SYSROOT / name).stat().st_ino
+def count_queue(processes: Collection[Process], begun: Collection[int]) -> float:
+    """Return how many CPUs `processes` want now; the `begun` were just told to begin here.
+
+    A process that is on its way to an exec does not count: it will choose its node later.
+    """
+
+    def count(one: Process) -> float:
+        if one.name == PLACE:
+            return one.pid in begun
+        is_running = one.is_running and (one.is_worker or not one.is_fork)
+        return one.wanted if one.wanted > 1 else is_running
+
+    return float(sum(map(count, processes)))
 
 
 def is_dispatcher(pid: int) -> bool:
@@ -69,88 +79,100 @@ def is_dispatcher(pid: int) -> bool:
         return False
 
 
-def find_program(pid: int) -> int:
-    """Return the inode of a process's program; raises OSError. The call may wait for the root."""
-    return Path(f"/proc/{pid}/exe").stat().st_ino
+def _read_streams(pid: int) -> tuple[str, str]:
+    """Return the names of a process's standard input and output; empty if unknown."""
+    try:
+        return os.readlink(f"/proc/{pid}/fd/0"), os.readlink(f"/proc/{pid}/fd/1")
+    except OSError:
+        return "", ""
 
 
-class Placement(Value):
-    """Where a program begins."""
-
-    node: int
-    end: Callable[[], None]
-    """To be called at the end of a program that began on another node."""
+def _are_piped(one: tuple[str, str], other: tuple[str, str]) -> bool:
+    return any(a == b and a.startswith("pipe:") for a, b in zip(one, other[::-1], strict=True))
 
 
 class Placing:
-    """The file, and the observed behaviour of programs, by their inodes."""
+    """Chooses the nodes of new programs, and learns from their runs."""
 
-    def __init__(self, file: Path = FILE) -> None:
-        self._file = file
-        self._light: dict[int, float] = {}
-        """Until when a program is not asked about."""
-        self._working: dict[int, float] = {}
-        """Until when a program does not count as light, regardless of observations."""
-        self._written: bytes | None = None
+    def __init__(self, loads: Loads, locator: Locator) -> None:
+        self.programs = Programs()
+        self._loads = loads
+        self._locator = locator
+        self._begun: set[int] = set()
         self._tasks = Tasks()
-        self._local: list[int] = []
-        file.unlink(missing_ok=True)
 
-    async def prepare(self) -> None:
-        """Find the programs that never begin elsewhere, once the root is mounted."""
-        self._local = await by_own_thread(lambda: list(find_local()))
+    def choose(self, pid: int, loads: Mapping[int, Load]) -> tuple[int, Load]:
+        """Return the node among `loads` where `pid` begins its program, and the load here."""
+        own, meter = self._locator.node, self._loads.meter
+        meter.glance(self._locator.hidden)
+        try:
+            fields = read_stat(pid)
+        except OSError:
+            return own, meter.load  # the process was killed while its program was to begin
+        parent, *leaders = (int(fields[index]) for index in (PARENT, GROUP, SESSION))
+        queue = count_queue(self._list_rivals(pid, parent), self._begun)
+        here = dataclasses.replace(meter.load, wanted=queue)
+        if own not in loads or not self._may_leave(pid, parent, leaders):
+            return own, here
+        # The home of a parent, group or session can have no stand-in with that PID.
+        homes = {origin_of(one) for one in (parent, *leaders)}
+        possible = {node: load for node, load in loads.items() if node not in homes}
+        return choose_node({**possible, own: here}, own, queue), here
 
-    def update(self, *, asks: bool) -> None:
-        """Update the file, or remove the file if the library need not ask."""
-        now_s = time.monotonic()
-        self._light, self._working = (
-            {inode: until_s for inode, until_s in known.items() if until_s > now_s}
-            for known in (self._light, self._working)
+    def _list_rivals(self, pid: int, parent: int) -> list[Process]:
+        """Return the processes beside which `pid` would run.
+
+        Its parent and its neighbours in a pipeline run now, but mostly to wait for `pid`.
+        """
+        streams = _read_streams(pid)
+        return [
+            one
+            for one in self._loads.meter.processes.values()
+            if one.pid not in {pid, parent}
+            and not (one.is_running and _are_piped(streams, _read_streams(one.pid)))
+        ]
+
+    def _may_leave(self, pid: int, parent: int, leaders: Sequence[int]) -> bool:
+        """Return whether a process is this node's, and other nodes can stand in for its kin."""
+        locator = self._locator
+        return (
+            origin_of(pid) == locator.node
+            and not locator.only_holds_pid(pid)
+            and not locator.only_holds_pid(parent)
+            and not any(map(locator.is_ghost, leaders))
+            and all(map(origin_of, (parent, *leaders)))
         )
-        if asks:
-            bits = bytearray(BITS // 8)
-            for inode in (*self._local, *self._light):
-                bits[inode % BITS // 8] |= 1 << inode % 8
-            self._write(bytes(bits))
-        elif self._written is not None:
-            self._written = None
-            self._file.unlink(missing_ok=True)
 
-    def _write(self, bits: bytes) -> None:
-        if bits != self._written:
-            fresh = self._file.with_suffix(".new")
-            write_bytes(fresh, bits)
-            fresh.chmod(0o644)
-            fresh.rename(self._file)
-            self._written = bits
-
-    def learn(self, inode: int, *, light: bool) -> None:
-        """Note whether a program uses the CPU."""
-        if light and self._working.get(inode, 0.0) < time.monotonic():
-            self._light[inode] = time.monotonic() + FORGOTTEN_S
-        if self._written is not None:
-            self.update(asks=True)
-
-    def learn_working(self, inode: int) -> None:
-        """Note that a program is worth asking about: an interpreter may be light or busy."""
-        self._working[inode] = time.monotonic() + FORGOTTEN_S
-        self._light.pop(inode, None)
-
-    def begin(self, inode: int, pid: int, node: int, own: int) -> Placement:
-        """Return a program's placement, and observe whether the program is light."""
-        start_s = time.monotonic()
-        if node == own:
+    @contextlib.contextmanager
+    def observe(self, inode: int, pid: int, node: int) -> Iterator[None]:
+        """Count a program on `node`, and learn from its run; elsewhere, the block lasts as long."""
+        if node == self._locator.node:
+            self._begun.add(pid)
             self._tasks.spawn(self._watch(inode, pid))
-            return Placement(node, lambda: None)
-        return Placement(
-            node, lambda: self.learn(inode, light=time.monotonic() - start_s < WORKS_S)
-        )
+            yield
+            return
+        start_s = time.monotonic()
+        self._loads.expect(node, 1.0, pid)
+        try:
+            yield
+        finally:
+            self._loads.forget(pid)
+            self.programs.learn(inode, light=time.monotonic() - start_s < 2 * WORTH_S)
 
     async def _watch(self, inode: int, pid: int) -> None:
         """Learn from a process that has just begun here."""
-        await asyncio.sleep(POLL_S)  # the process's work during this time is the measurement
-        light = True  # a process that has ended already
-        with contextlib.suppress(OSError):
-            fields = read_stat(pid)
-            light = fields[STATE] != "R" and count_ran_s(fields) < WORKS_S
-        self.learn(inode, light=light)
+        with contextlib.suppress(OSError), closing_fd(os.pidfd_open(pid)) as fd:
+            self.programs.learn(inode, light=await wait_at_most(WORTH_S, wait_readable(fd)))
+        self._begun.discard(pid)
+
+    async def learn_again(self) -> None:
+        """Correct the scores of light programs that are seen to work: the library does not ask."""
+        pids = [
+            one.pid
+            for one in self._loads.meter.processes.values()
+            if one.is_running and one.ran_s >= WORTH_S and one.name not in DISPATCHERS | SHELLS
+        ]
+        if pids and self.programs.light:
+            working = await by_own_thread(lambda: find_programs(pids))
+            for inode in self.programs.light.intersection(working):
+                self.programs.learn(inode, light=False)

@@ -67,8 +67,8 @@ def explain_stay(standing: Standing, loads: Mapping[int, Load]) -> str:
     if job is None or job.wanted < choice.BUSY:
         return "the process hardly uses the CPU"
     if not job.is_rested:
-        rest_s = choice.REST_S if job.has_moved else choice.YOUNG_S
-        return f"the process has been here for {job.here_s:.1f} s, and stays {rest_s:g} s at least"
+        here = f"the process has been here for {job.here_s:.1f} s"
+        return f"{here}, and stays {job.stays_s:g} s at least"
     return compare_nodes(job, standing.node, loads)
 
 

@@ -9,16 +9,18 @@ import dataclasses
 import errno
 import logging
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.watch import IN_OPEN, Watch
 from ssi.common.wire import Value
 from ssi.node.base.caller import Caller, Pid
+from ssi.node.base.listening import DIRECTORY
 from ssi.node.base.pids import RANGE, origin_of
-from ssi.node.base.processes import GROUP, PARENT, SESSION, list_pids, read_stat
+from ssi.node.base.processes import list_pids
 from ssi.node.base.tasks import Tasks
-from ssi.node.base.waiting import by_own_thread, wait_until
+from ssi.node.base.waiting import by_own_thread, wait_readable, wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -32,16 +34,15 @@ from ssi.node.process.jobcontrol import parent_of
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Job, Load, Move
 from ssi.node.services.leveller.loads import Loads
-from ssi.node.services.leveller.measuring import describe
+from ssi.node.services.leveller.measuring import count_runnable, describe
 from ssi.node.services.leveller.placing import (
     DISPATCHERS,
-    Placement,
+    SHELLS,
     Placing,
-    choose_node,
-    find_program,
-    is_crowded,
+    find_limit,
     is_dispatcher,
 )
+from ssi.node.services.leveller.programs import find_local
 from ssi.node.services.leveller.reasons import (
     Cause,
     Standing,
@@ -55,6 +56,10 @@ from ssi.node.services.leveller.subjects import Registered, is_subject, is_users
 logger = logging.getLogger(__name__)
 
 POLL_S = 1.0
+FORKS = DIRECTORY / "forks"
+"""native/lib/levelled.c opens this file after each fork."""
+GLANCE_S, GLANCES = 0.1, 10
+"""How often the leveller looks for workers after a fork, and how many times."""
 ASK_S = 2.0
 EMPTY_S = 60.0
 """How long a node that leaves waits for its processes to move away."""
@@ -112,11 +117,11 @@ class Leveller:
     """Levels this node's work with the other nodes' work."""
 
     def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
-        self.loads = Loads(cluster, ics)
+        self.loads = Loads(cluster, ics, self._is_away)
         self._cluster = cluster
         self._ics = ics
         self._space = space
-        self._placing = Placing()
+        self._placing = Placing(self.loads, space.locator)
         self._registered = Registered()
         self._measured = asyncio.Event()
         self._tasks = Tasks()
@@ -132,23 +137,50 @@ class Leveller:
     async def run(self) -> None:
         """Level until cancelled."""
         await restore_setting(self._cluster)
-        await self._placing.prepare()
+        self._placing.programs.local = await by_own_thread(find_local)
         async with asyncio.TaskGroup() as group:
-            for work in (self.loads.run(), self._watch(), self._level(), _prepare()):
+            for work in (
+                self.loads.run(), self._watch(), self._watch_forks(), self._level(), _prepare(),
+            ):  # fmt: skip
                 group.create_task(work)
+
+    def _is_away(self, pid: int) -> bool:
+        ghost = self._space.ghosts.find(pid)
+        return ghost is not None and not ghost.over
 
     async def _watch(self) -> None:
         while True:
             await asyncio.sleep(POLL_S)  # no event reports the load
             self._look()
             self._measured.set()
-            crowded = is_crowded(self._list_allowed(), self._cluster.node)
-            self._placing.update(asks=crowded)
+            loads = self._select_allowed(self.loads.list_foreign())
+            self._placing.programs.update(find_limit(loads, self._cluster.node))
+
+    async def _watch_forks(self) -> None:
+        """Find busy workers soon after their fork: no exec lets them begin elsewhere."""
+        FORKS.touch()
+        FORKS.chmod(0o644)
+        with contextlib.closing(Watch([FORKS], IN_OPEN)) as forks:
+            while True:
+                await wait_readable(forks.fileno())
+                forks.clear()
+                for _ in range(GLANCES):
+                    await asyncio.sleep(GLANCE_S)
+                    if self._is_crowded():
+                        self.loads.meter.glance(self._space.locator.hidden)
+                        self._measured.set()
+
+    def _is_crowded(self) -> bool:
+        """Return whether one of the running processes may be better off elsewhere."""
+        limit = self._placing.programs.limit
+        return limit is not None and count_runnable() > limit
 
     async def _level(self) -> None:
         while True:
             await self._measured.wait()
             self._measured.clear()
+            if self.loads.meter.processes and self._is_crowded():
+                await self._placing.learn_again()
             try:
                 while await self._improve():
                     self._look()
@@ -216,8 +248,6 @@ class Leveller:
         if not await self._is_subject(pid):
             self._not_before[pid] = now_s + OTHERS_S
             return False
-        with contextlib.suppress(OSError):
-            self._placing.learn_working(await by_own_thread(lambda: find_program(pid)))
         with contextlib.suppress(CannotMove, ProcessLookupError):
             if not await self._find_obstacles(pid):
                 return True
@@ -237,22 +267,21 @@ class Leveller:
         except OSError:
             return False
 
-    def place(self, inode: int, path: str, pid: int) -> Placement:
-        """Return where a program begins that process `pid` executes."""
+    @contextlib.contextmanager
+    def place(self, inode: int, path: str, pid: int) -> Iterator[int]:
+        """Yield the node for the program that `pid` executes; its ghost lives within the block."""
         own = self._cluster.node
-        if Path(path).name in DISPATCHERS:
-            return self._placing.begin(inode, pid, own, own)
-        # A shell's load before an exec says nothing about the load afterwards.
-        self.loads.forget_ended(pid)
-        loads = dict(self._list_allowed())
-        if own in loads:
-            loads[own] = loads[own].add(-self.loads.meter.young)
-        node = choose_node(loads, own) if self._is_at_home(pid) else own
-        self.loads.expect(node, 1.0, pid)
+        if Path(path).name in DISPATCHERS | SHELLS:
+            self._placing.programs.keep(inode)
+            yield own
+            return
+        loads = self._list_allowed()
+        node, here = self._placing.choose(pid, loads)
         if node != own:
-            why = explain_move(Cause.BALANCE, own, loads[own], loads[node])
+            why = explain_move(Cause.BALANCE, own, here, loads[node])
             self._tasks.spawn(self._send_began(node, pid, why))
-        return self._placing.begin(inode, pid, node, own)
+        with self._placing.observe(inode, pid, node):
+            yield node
 
     async def _send_began(self, node: int, pid: int, why: str) -> None:
         """Tell a node why a process begins there."""
@@ -261,21 +290,6 @@ class Leveller:
 
     async def _answer_began(self, request: Began, _: Call) -> None:
         self._expect_arrival(request.pid, request.why, is_subject=True)
-
-    def _is_at_home(self, pid: int) -> bool:
-        """Return whether a process, its parent, group and session are all of this node and here.
-
-        Another node could have no stand-in for a parent whose ghost it has.
-        """
-        try:
-            fields = read_stat(pid)
-        except OSError:
-            return False  # the process was killed while its program was to begin
-        kin = {pid, *(int(fields[index]) for index in (PARENT, GROUP, SESSION))}
-        locator = self._space.locator
-        return all(
-            origin_of(one) == locator.node and not locator.only_holds_pid(one) for one in kin
-        )
 
     # -- moves -----------------------------------------------------------------------------------
 
@@ -400,8 +414,11 @@ class Leveller:
         return Reply(text=explain_stay(await self._find_standing(pid), self._list_allowed()))
 
     def _list_allowed(self) -> Mapping[int, Load]:
+        return self._select_allowed(self.loads.list_all())
+
+    def _select_allowed(self, loads: Mapping[int, Load]) -> Mapping[int, Load]:
         setting = find_setting(self._cluster)
-        return {node: one for node, one in self.loads.list_all().items() if setting.includes(node)}
+        return {node: one for node, one in loads.items() if setting.includes(node)}
 
     async def _find_standing(self, pid: int) -> Standing:
         return Standing(

@@ -69,6 +69,15 @@ def test_who_stays(changes: dict[str, Any]) -> None:
     assert choose_move([job], busy(2.0), {2: IDLE}) is None
 
 
+def test_a_forked_worker_leaves_at_once_and_a_program_of_its_age_stays():
+    young = dataclasses.replace(LONG, ran_s=0.1, here_s=0.2)
+    worker = dataclasses.replace(young, is_worker=True)
+    assert choose_move([young], busy(2.0), {2: IDLE}) is None
+    assert choose_move([worker], busy(2.0), {2: IDLE})
+    assert choose_move([worker], busy(1.0), {2: IDLE}) is None
+    assert choose_move([dataclasses.replace(worker, has_moved=True)], busy(2.0), {2: IDLE}) is None
+
+
 def test_what_has_run_longest_gains_most() -> None:
     jobs = [dataclasses.replace(LONG, pid=pid, ran_s=ran_s) for pid, ran_s in ((1, 5), (2, 9))]
     move = choose_move(jobs, busy(2.0), {2: IDLE})

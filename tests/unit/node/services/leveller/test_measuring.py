@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -20,7 +21,7 @@ TIMEOUT_S = 20
 def meter(monkeypatch: pytest.MonkeyPatch) -> Iterator[Meter]:
     """Yield a meter that looks at all processes here."""
     monkeypatch.setattr(measuring, "RANGE", 2)
-    meter = Meter()
+    meter = Meter(0)
     yield meter
     meter.close()
 
@@ -58,17 +59,31 @@ def test_who_has_ended_or_is_hidden_is_forgotten(meter: Meter, burning: int) -> 
     assert burning not in meter.processes
 
 
-def test_who_ends_between_two_looks_wants_nothing_any_more(meter: Meter) -> None:
+def test_a_glance_sees_the_starts_and_ends_since_the_last_look(meter, burning):
+    look_until_seen(meter, burning)
     with subprocess.Popen(["sh", "-c", "while :; do :; done"]) as process:
-        look_until_seen(meter, process.pid)
-        before = meter.load.wanted
-        meter.forget_ended(os.getpid())
-        assert process.pid in meter.processes
+        meter.glance(())
+        assert meter.processes[process.pid].is_running
         process.kill()
-        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
-        meter.forget_ended(os.getpid())
+    meter.glance(())
     assert process.pid not in meter.processes
-    assert meter.load.wanted < before - 0.5
+    assert meter.processes[burning].is_running
+
+
+def test_a_guests_load_includes_its_descendants(meter, monkeypatch):
+    script = "while :; do :; done & echo $!; wait"
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as guest:
+        child = int(guest.stdout.readline())
+        monkeypatch.setattr(measuring, "origin_of", lambda pid: int(pid == guest.pid))
+        try:
+            look_until_seen(meter, child)
+        finally:
+            os.kill(child, signal.SIGKILL)
+    [(pid, part)] = meter.load.guests
+    assert pid == guest.pid
+    assert part > 0.9
+    assert meter.processes[child].is_worker
+    assert not meter.processes[guest.pid].is_worker
 
 
 def test_reads_what_the_kernel_says() -> None:
