@@ -27,6 +27,7 @@ from support.talks import read_line
 
 NODE_MIB = 160
 GOAL = 2.0
+NODE_GOAL = 0.3
 SETTLE_S = 2
 ALONE = "nobody watches"
 
@@ -122,6 +123,16 @@ def measure(
     ]
 
 
+def report_cpu(cluster: Cluster, seconds: float) -> None:
+    """Report the CPU time of the nodes themselves, without the supervisor and the switch."""
+    groups = [group_members(node["pid"]) for node in cluster.nodes().values()]
+    before = [read_cpu_s(pids) for pids in groups]
+    time.sleep(seconds)  # the measured interval
+    used = [read_cpu_s(pids) - then for pids, then in zip(groups, before, strict=True)]
+    shares = [100 * one / seconds for one in used]
+    report("idle node, share of a core", "%", shares, "the goal", [NODE_GOAL] * len(shares))
+
+
 def report_memory(cluster: Cluster) -> None:
     """Report the proportional set sizes, which the host's other programs do not change."""
     nodes = [sum_pss(group_members(node["pid"])) for node in cluster.nodes().values()]
@@ -141,6 +152,8 @@ def main() -> None:
     with running(args.nodes, "-m", str(NODE_MIB)) as cluster:
         measure(cluster, [], [], args.seconds)  # the nodes come to rest
         report_memory(cluster)
+        time.sleep(args.seconds)  # CRIU's probe of the kernel ends
+        report_cpu(cluster, 5 * args.seconds)
         for _ in count_rounds(args.rounds):
             for name, watching in {
                 "ssi events": by_events(cluster), "ssi top": by_top(cluster, "top"),

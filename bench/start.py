@@ -29,6 +29,7 @@ from ssi.host.build.cpio import make_file, write_archive
 from ssi.host.cluster.client import connect
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import copy_disk, make_blank
+from ssi.host.uml.activity import read_activity
 from ssi.host.uml.process import group_members
 from support.clusters import Cluster, Images
 
@@ -36,13 +37,15 @@ PROMPT = b"login:"
 MOUNTED = b"bare-boot: mounted"
 DEADLINE_S = 120
 MEMORY = "mem=160M"  # as `ssi start` gives a node
+ROWS = ("until the root is mounted", "until the login prompts", "CPU time of a node")
 
 
 class Start(NamedTuple):
-    """Seconds since the start."""
+    """Seconds since the start, and the CPU time that a node has used until its login prompt."""
 
     up: float
     login: float
+    cpu: float
 
 
 # ---- a cluster ----
@@ -77,8 +80,9 @@ def start_cluster(cluster: Cluster, count: int) -> Start:
     up = time.monotonic() - begin
     asyncio.run(_wait_prompts(place_of(cluster), count))
     login = time.monotonic() - begin
+    cpu = sum(read_activity(node["pid"]).cpu_s for node in cluster.nodes().values())
     cluster.ssi("stop", str(cluster.number))
-    return Start(up, login)
+    return Start(up, login, cpu / count)
 
 
 # ---- the bare kernel ----
@@ -96,8 +100,10 @@ def make_ramdisk(images: Images, directory: Path) -> Path:
 
 
 @contextlib.contextmanager
-def _bare_kernel(images: Images, ramdisk: Path, directory: Path) -> Iterator[socket.socket]:
-    """Run the kernel; yields its console."""
+def _bare_kernel(
+    images: Images, ramdisk: Path, directory: Path
+) -> Iterator[tuple[socket.socket, int]]:
+    """Run the kernel; yields its console and its process group."""
     ours, theirs = socket.socketpair()
     argv = [
         os.fspath(images.kernel), MEMORY, "umid=bare", f"uml_dir={directory}",
@@ -113,7 +119,7 @@ def _bare_kernel(images: Images, ramdisk: Path, directory: Path) -> Iterator[soc
         )  # fmt: skip
         theirs.close()
         try:
-            yield ours
+            yield ours, process.pid
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
@@ -130,7 +136,7 @@ def start_bare(images: Images, ramdisk: Path, directory: Path) -> Start:
         os.fsync(copy.fileno())  # or the copy would be written while the kernel boots
     said, mounted = b"", 0.0
     begin = time.monotonic()
-    with _bare_kernel(images, ramdisk, directory) as console:
+    with _bare_kernel(images, ramdisk, directory) as (console, group):
         console.settimeout(DEADLINE_S)
         while PROMPT not in said:
             data = console.recv(4096)
@@ -139,7 +145,7 @@ def start_bare(images: Images, ramdisk: Path, directory: Path) -> Start:
             said += data
             if MOUNTED in said and not mounted:
                 mounted = time.monotonic() - begin
-        return Start(mounted, time.monotonic() - begin)
+        return Start(mounted, time.monotonic() - begin, read_activity(group).cpu_s)
 
 
 # ---- report ----
@@ -148,10 +154,10 @@ def start_bare(images: Images, ramdisk: Path, directory: Path) -> Start:
 def show(bare: Sequence[Start], clusters: dict[int, list[Start]]) -> None:
     """Report each size of a cluster."""
     for count, starts in clusters.items():
-        for index, event in enumerate(("the root is mounted", "the login prompts")):
+        for index, what in enumerate(ROWS):
             report(
-                f"`ssi start {count}`, until {event}", "s", [one[index] for one in starts],
-                "one bare UML kernel", [one[index] for one in bare], in_table=not index,
+                f"`ssi start {count}`, {what}", "s", [one[index] for one in starts],
+                "one bare UML kernel", [one[index] for one in bare],
             )  # fmt: skip
 
 

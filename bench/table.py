@@ -26,11 +26,11 @@ from ssi.host.paths import TOP
 
 BENCHES = (
     "start", "recovery", "idle", "modes", "network", "ics", "streams", "coherence", "operations",
-    "ps", "move", "connections", "address", "localhost", "levelling",
+    "ps", "move", "connections", "address", "localhost", "levelling", "building", "jobs", "files",
 )  # fmt: skip
 RESULTS = TOP / "build/bench"
 PAGE = TOP / "bench/figures.md"
-TIMEOUT_S = 360
+TIMEOUT_S = 1200
 
 HEAD = """\
 # Figures
