@@ -10,11 +10,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from support.clusters import CPUS, Cluster, kill_daemon, wait_until
 from support.marks import slowly
 from support.packages import install_packages
 
-pytestmark = pytest.mark.long
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(CPUS != "1", reason="the numbers of jobs are for nodes of one CPU"),
+]
 
 BURN = "while :; do :; done"
 

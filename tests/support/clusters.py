@@ -22,6 +22,8 @@ from support.person import Person
 from support.tracebacks import Tracebacks
 
 COMMAND_S = 240
+CPUS = os.environ.get("TEST_CPUS", "1")
+"""The CPUs of each node, unless a test asks for another number."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -203,8 +205,8 @@ class Cluster:
 @contextlib.contextmanager
 def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     """Run a cluster of its own; afterwards nothing of it is left."""
-    cpus = "--cpus", os.environ.get("TEST_CPUS", "1")
-    number = ssi.json("start", str(count), "--new", *ssi.images.options, *cpus, *words)["id"]
+    options = "--new", "--cpus", CPUS, *ssi.images.options
+    number = ssi.json("start", str(count), *options, *words)["id"]
     cluster = Cluster(ssi, number, count)
     control = ssi.person.state / f"ssi/{number}/run/control"
     cluster.control = control if control.exists() else None
