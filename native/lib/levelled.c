@@ -79,10 +79,14 @@ static void tell_of_fork(void)
 /* Early: the dynamic linker is not to be called between vfork() and exec. */
 static void __attribute__((constructor)) find_functions(void)
 {
+	const char *name = program_invocation_short_name;
+
 	execute_by_path = (execute_function *)(uintptr_t)dlsym(RTLD_NEXT, "execvpe");
 	spawn = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawn");
 	spawn_by_path = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawnp");
-	(void)pthread_atfork(NULL, tell_of_fork, NULL);
+	/* A shell forks for each command, and ssid would watch all the time. */
+	if (strcmp(name, "sh") != 0 && strcmp(name, "bash") != 0 && strcmp(name, "bash-ll") != 0)
+		(void)pthread_atfork(NULL, tell_of_fork, NULL);
 }
 
 /* AddressSanitizer refuses to start behind a preloaded library, which might replace malloc(). */
@@ -112,10 +116,12 @@ static bool is_asked_about(const char *path, struct stat *file)
 	unsigned char byte;
 	uint64_t bit;
 
-	if (staying < 0 || pread(staying, &byte, 1, BITS / 8) != 1 || count_runnable() < byte || stat(path, file))
+	if (staying < 0 || stat(path, file))
 		return false;
 	bit = file->st_ino % BITS;
-	return pread(staying, &byte, 1, (off_t)(bit / 8)) == 1 && !(byte >> (bit % 8) & 1);
+	if (pread(staying, &byte, 1, (off_t)(bit / 8)) != 1 || byte >> (bit % 8) & 1)
+		return false;
+	return pread(staying, &byte, 1, BITS / 8) == 1 && count_runnable() >= byte;
 }
 
 /* Whether the kernel would run the file, and with the caller's own IDs. */

@@ -106,7 +106,10 @@ PRODUCTS = (
         ),
         SHARED,
     ),
-    Product("usr/lib/ssi/levelled.so", _list_c("lib/levelled"), SHARED),
+    # Every program below bash-ll loads this library, and each segment costs a mapping and a fault.
+    Product(
+        "usr/lib/ssi/levelled.so", _list_c("lib/levelled"), (*SHARED, "-Wl,-z,noseparate-code")
+    ),
     *OF_RAMDISK,
     # In /usr/lib, where every loader looks without having been told by ldconfig.
     Product(
