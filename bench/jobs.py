@@ -7,6 +7,10 @@ Two nodes run the same command below both shells; below bash, all work stays on 
 from __future__ import annotations
 
 import argparse
+import os
+import subprocess
+import sys
+import time
 
 from bench.rows import report
 from bench.workshop import running_workshop, time_way, time_ways
@@ -42,9 +46,11 @@ if __name__ == "__main__":
 POOL_S, TASKS, STEPS = 9.0, 32, 10**7
 
 SHORT = {
-    "libogg's `configure`": "../ogg/configure",
-    "a loop of 200 `sed`": "for i in {1..200}; do echo $i | sed s/1/one/; done",
+    "zlib's `configure`": "../zlib/configure",
+    "a loop of 50 `sed`": "for i in {1..50}; do echo $i | sed s/1/one/; done",
 }
+SHORT_ROUNDS = 3
+"""Short commands get so many times as many rounds: their goal is close to a machine's noise."""
 
 
 def compare(cluster: Cluster, command: str, rounds: int) -> tuple[list[float], list[float]]:
@@ -85,6 +91,20 @@ def show_pool(cluster: Cluster, rounds: int) -> None:
     show_rate(cluster, what, f"./pool {TASKS} {steps}", TASKS, rounds)
 
 
+def show_host(rounds: int) -> None:
+    """Report what the host's second CPU gains for the pool: no cluster on the host gains more."""
+    first, second, *_ = map(str, sorted(os.sched_getaffinity(0)))
+    rates: dict[str, list[float]] = {first: [], f"{first},{second}": []}
+    for _ in range(rounds):
+        for cpus, found in rates.items():
+            began = time.monotonic()
+            words = sys.executable, "-c", POOL, str(TASKS), str(STEPS // TASKS * 3)
+            subprocess.run(["taskset", "-c", cpus, *words], check=True)
+            found.append(TASKS / (time.monotonic() - began))
+    one, two = rates.values()
+    report("Python's `Pool(2)` on two CPUs of the host", "jobs/s", two, "one CPU", one)
+
+
 def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -94,11 +114,12 @@ def main() -> None:
         cluster.run(1, "mkdir", DIRECTORY)
         for what, command in SHORT.items():
             time_way(cluster, DIRECTORY, ("bash", command))  # fills the caches
-            levelled, plain = compare(cluster, command, rounds)
+            levelled, plain = compare(cluster, command, SHORT_ROUNDS * rounds)
             report(f"{what} below `bash-ll`", "s", levelled, "bash", plain)
         for job_s, count in JOBS.items():
             show_xargs(cluster, job_s, count, rounds)
         show_pool(cluster, rounds)
+    show_host(rounds)
 
 
 if __name__ == "__main__":

@@ -26,10 +26,10 @@ FETCH = """
 cd /root
 sed -i 'p; s/^deb /deb-src /' /etc/apt/sources.list
 apt-get -qq update
-apt-get -qq source --download-only lua5.4 libogg
-mkdir lua ogg
+apt-get -qq source --download-only lua5.4 zlib
+mkdir lua zlib
 tar -xf lua5.4_*.orig.tar.*z -C lua --strip-components=1
-tar -xf libogg_*.orig.tar.*z -C ogg --strip-components=1
+tar -xf zlib_*.orig.tar.*z -C zlib --strip-components=1
 mkdir -p -m 700 .ssh
 ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519
 cp .ssh/id_ed25519.pub .ssh/authorized_keys
@@ -55,7 +55,7 @@ def _make_root() -> None:
 
 @contextlib.contextmanager
 def running_workshop() -> Iterator[Cluster]:
-    """Run two nodes that have Lua's sources in /root/lua, and libogg's in /root/ogg."""
+    """Run two nodes that have Lua's sources in /root/lua, and zlib's in /root/zlib."""
     if not ROOT.exists():
         _make_root()
     with running(2, *MEMORY, "-r", str(ROOT)) as cluster:
