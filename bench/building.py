@@ -58,7 +58,7 @@ def copy_tools(cluster: Cluster, directory: Path) -> None:
     """Make `directory` a root in which the host can build."""
     words = "tar", "-cC/", "--exclude=usr/share", "--exclude=python3*", *COPIED
     with cluster.start(1, *words) as tar:
-        subprocess.run(["tar", "-xC", directory], stdin=tar.stdout, check=True)
+        subprocess.run(["tar", "--no-same-owner", "-xC", directory], stdin=tar.stdout, check=True)
     (directory / "tmp").mkdir()
 
 

@@ -15,7 +15,7 @@ ARCHIVE = f"{MEMORY}/files.tar"
 PREPARE = f"""
 mount -t tmpfs bench {MEMORY} 2>/dev/null
 cd /usr
-find include lib/python3* -type f -size -24k | sort | head -n {FILES} | tar -cf {ARCHIVE} -T -
+find include lib share -type f -size -24k | sort | head -n {FILES} | tar -cf {ARCHIVE} -T -
 test "$(tar -tf {ARCHIVE} | wc -l)" = {FILES}
 """
 UNPACK = f"mkdir tree && tar -xf {ARCHIVE} -C tree"

@@ -43,7 +43,7 @@ if __name__ == "__main__":
     with multiprocessing.Pool(2) as pool:
         assert len(set(pool.map(work, [count] * tasks, chunksize=1))) == 1
 """
-POOL_S, TASKS, STEPS = 9.0, 32, 10**7
+POOL_S, TASKS, STEPS = 9.0, 32, 10**6
 
 SHORT = {
     "zlib's `configure`": "../zlib/configure",
@@ -85,20 +85,20 @@ def show_xargs(cluster: Cluster, job_s: float, count: int, rounds: int) -> None:
 def show_pool(cluster: Cluster, rounds: int) -> None:
     """Report a pool that has POOL_S of work."""
     cluster.write_program(f"{DIRECTORY}/pool", POOL)
-    idle_s, busy_s = (time_way(cluster, DIRECTORY, ("bash", f"./pool 1 {n}")) for n in (0, STEPS))
-    steps = round(STEPS / (busy_s - idle_s) * POOL_S / TASKS)
+    once_s = time_way(cluster, DIRECTORY, ("bash", f"./pool {TASKS} {STEPS}"))
+    steps = round(STEPS * POOL_S / once_s)
     what = f"Python's `Pool(2)`, {POOL_S:g} s of work,"
     show_rate(cluster, what, f"./pool {TASKS} {steps}", TASKS, rounds)
 
 
 def show_host(rounds: int) -> None:
-    """Report what the host's second CPU gains for the pool: no cluster on the host gains more."""
+    """Report what the host's second CPU gains for the pool, without a cluster."""
     first, second, *_ = map(str, sorted(os.sched_getaffinity(0)))
     rates: dict[str, list[float]] = {first: [], f"{first},{second}": []}
     for _ in range(rounds):
         for cpus, found in rates.items():
             began = time.monotonic()
-            words = sys.executable, "-c", POOL, str(TASKS), str(STEPS // TASKS * 3)
+            words = sys.executable, "-c", POOL, str(TASKS), str(STEPS)
             subprocess.run(["taskset", "-c", cpus, *words], check=True)
             found.append(TASKS / (time.monotonic() - began))
     one, two = rates.values()
