@@ -57,7 +57,7 @@ logger = logging.getLogger(__name__)
 
 POLL_S = 1.0
 FORKS = DIRECTORY / "forks"
-"""native/lib/levelled.c opens this file after each fork."""
+"""native/lib/levelled.c opens this file after a fork, except in a shell."""
 GLANCE_S, GLANCES = 0.1, 10
 """How often the leveller looks for workers after a fork, and how many times."""
 ASK_S = 2.0
