@@ -238,6 +238,43 @@ def test_half_closed(trio: Cluster, who: str, host: str) -> None:
             assert read_line(client) == "100000"
 
 
+# Reads from its clients at its next line of input.
+READS_LATE = """
+import os, socket, sys
+with socket.create_server(("", 7014), family=socket.AF_INET6, dualstack_ipv6=True) as server:
+    print(os.getpid(), flush=True)
+    lines = [server.accept()[0] for _ in range(50)]
+print("accepted", flush=True)
+sys.stdin.readline()
+print({line.recv(1) for line in lines})
+"""
+
+# Closes its connections, and its kernel forgets them, as after a minute or with a full table.
+FORGETS = """
+import socket, sys, time
+FIN_WAIT2, TCP_REPAIR = 5, 19
+for _ in range(50):
+    with socket.create_connection((sys.argv[1], 7014)) as line:
+        line.shutdown(socket.SHUT_WR)
+        while line.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] != FIN_WAIT2:
+            time.sleep(0.01)
+        line.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
+"""
+
+
+@EACH_ADDRESS
+def test_a_closed_connection_stays_closed_on_the_director(trio: Cluster, address: str) -> None:
+    """CRIU restores the client's FIN by a packet, which IPVS must not send to the former node."""
+    director = int(trio.nodes()[1]["init_node"])
+    source, client = sorted({1, 2, 3} - {director})
+    with trio.start(source, *PYTHON, READS_LATE) as server:
+        pid = read_line(server)
+        trio.run(client, *PYTHON, FORGETS, address)
+        assert read_line(server) == "accepted"
+        trio.run(source, "migrate", str(director), pid)
+        assert server.communicate(b"\n", timeout=60)[0] == b"{b''}\n"
+
+
 @EACH_ADDRESS
 def test_at_full_speed(trio: Cluster, address: str) -> None:
     """No data in transit is lost, in either direction."""
