@@ -151,6 +151,17 @@ def test_both_ends_move(trio: Cluster, where: str) -> None:
         assert [hear(flood, prompt=True) for flood in floods] == ["done"] * 2
 
 
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+def test_a_client_that_is_preempted_in_its_call_is_not_refused(trio: Cluster, kind: str) -> None:
+    """The server may begin to move between a client's look at the table and its packet."""
+    where = f"{kind} 127.0.0.1 1105"
+    with running(trio, 1, f"serve {where}") as (_, server):
+        with running(trio, 3, f"crowd {where}") as (crowd, _):
+            for node in 2, 1, 2, 1, 2, 1:
+                trio.run(1, "migrate", str(node), server)
+            assert hear(crowd, prompt=True) == ""
+
+
 @pytest.mark.slow
 def test_localhost_outlives_daemons_but_not_the_servers_node(trio: Cluster) -> None:
     where = "tcp 127.0.0.1 7104"

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""localhost.py serve|ask|keep|flood KIND ADDRESS [PORT]: a server, and its clients.
+"""localhost.py serve|ask|keep|flood|crowd KIND ADDRESS [PORT]: a server, and its clients.
 
 KIND is tcp or udp; an ADDRESS with a slash is a Unix socket. The server answers each message with
 its node, the client's address and the message's length.
 """
 
+import contextlib
 import os
 import select
 import socket
@@ -69,7 +70,7 @@ def keep():
 def flood():
     """Ask by new sockets until there is input; print the nodes that have answered."""
     nodes = {}
-    while not nodes or not select.select([0], [], [], 0)[0]:
+    while not nodes or not has_input():
         with connect() as line:
             node = ask(line).split()[0]
         if node not in nodes:
@@ -78,7 +79,47 @@ def flood():
     print("done")
 
 
+def crowd():
+    """Ask by many processes that seldom get the CPU, until there is input; print the errors."""
+    for first in range(2000, 32000, 1000):
+        if not os.fork():
+            os.nice(19)
+            try:
+                (connect_from if KIND == "tcp" else send_from)(range(first, first + 1000))
+            except OSError as error:
+                print(type(error).__name__, flush=True)
+            os._exit(0)
+    print("asks", flush=True)
+    while not has_input():
+        sum(range(100_000))
+    for _ in range(30):
+        os.wait()
+
+
+def has_input():
+    return select.select([0], [], [], 0)[0]
+
+
+def connect_from(ports):
+    for port in ports:
+        with socket.socket(FAMILY, TYPE) as line:
+            if has_input():
+                return
+            # A node keeps the route of a moved connection's ports for a while.
+            with contextlib.suppress(OSError):
+                line.bind((ADDRESS, port))
+            line.connect(NAME)
+            ask(line)
+
+
+def send_from(_):
+    with connect() as line:
+        while not has_input():
+            line.send(b"1")
+
+
+VERBS = {"serve": serve, "keep": keep, "flood": flood, "crowd": crowd}
 try:
-    {"serve": serve, "ask": lambda: print(ask(connect())), "keep": keep, "flood": flood}[VERB]()
+    print(ask(connect())) if VERB == "ask" else VERBS[VERB]()
 except OSError as error:
     print(type(error).__name__)
