@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssi.node.services.leveller import programs
 from support.clusters import CPUS, Cluster, kill_daemon, wait_until
 from support.marks import slowly
 from support.packages import install_packages
@@ -258,12 +259,24 @@ def test_the_jobs_of_a_program_on_another_node_spread_and_keep_their_parent(calm
     assert [its for _, its in jobs] == [parent] * 4
 
 
+IS_LIGHT = f"""
+import os, sys
+bit = os.stat(sys.argv[1]).st_ino % {programs.BITS}
+print(open("/run/ssi/staying", "rb").read()[bit // 8] >> bit % 8 & 1)
+"""
+
+
 def test_a_program_that_was_light_spreads_again_once_it_works(calm_trio):
     calm_trio.run(1, "cp", "/bin/dash", "/var/tmp/worker")
-    light = "./job 1 & sleep 0.3; for i in {1..9}; do ./worker -c :; done; wait"
+
+    def becomes_light():
+        run_jobs(calm_trio, "./job 1 & while kill -0 $! 2>/dev/null; do ./worker -c :; done")
+        return calm_trio.python(1, IS_LIGHT, "/var/tmp/worker") == "1\n"
+
+    wait_until(becomes_light, "the leveller has seen short runs")
     work = "i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done; exec uname -n"
     busy = f"seq 30 | xargs -P3 -n1 ./worker -c '{work}'"
-    assert {line[0] for line in run_jobs(calm_trio, f"{light}; {busy}")} == ALL
+    assert {line[0] for line in run_jobs(calm_trio, busy)} == ALL
 
 
 def test_make_stays_on_a_busy_node_and_its_jobs_begin_elsewhere(calm_trio: Cluster) -> None:

@@ -38,8 +38,8 @@ def test_the_last_line_of_a_key_counts_and_an_empty_one_takes_it_back() -> None:
 
 
 def test_reads_numbers() -> None:
-    config = parse_config("MEMORY=96#MB\nTOKEN='5000'\nSWAP=\n", PATH)
-    assert config == Config(memory_mib=96, token_ms=5000)
+    config = parse_config("MEMORY=96#MB\nTOKEN='5000'\nSWAP=\nCPUS=2\n", PATH)
+    assert config == Config(memory_mib=96, token_ms=5000, cpus=2)
 
 
 @pytest.mark.parametrize(
