@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """Nodes with several CPUs: `ssi start --cpus`."""
 
+import hashlib
 import json
 import os
 
@@ -30,7 +31,10 @@ import ctypes, mmap, os, time
 PROCESS_MADVISE, PAGEOUT = 440, 21
 page = mmap.mmap(-1, 4096, flags=mmap.MAP_PRIVATE)
 words = memoryview(page).cast("q")
+os.sched_setaffinity(0, {0})
 if not (child := os.fork()):
+    # A new page waits in a list of its CPU, from which another CPU cannot swap the page out.
+    words[0] = 0
     os.sched_setaffinity(0, {1})
     count, end = 0, time.monotonic() + 3
     while time.monotonic() < end:
@@ -39,7 +43,6 @@ if not (child := os.fork()):
         count += 100000
     print(count, words[0], flush=True)
     os._exit(0)
-os.sched_setaffinity(0, {0})
 vector = (ctypes.c_size_t * 2)(ctypes.addressof(ctypes.c_char.from_buffer(page)), 4096)
 fd, call = os.pidfd_open(child), ctypes.CDLL(None).syscall
 while not os.waitpid(child, os.WNOHANG)[0]:
@@ -96,6 +99,13 @@ def test_a_process_with_threads_moves(pair):
         print(os.uname().nodename, *set(sums))
     """
     assert pair.python(1, script) == "node2 4999950000\n"
+
+
+def test_the_input_of_a_command_arrives_whole(pair):
+    """ssid reads the serial line on one CPU, and the line's interrupt comes on the other."""
+    pair.run(1, "sh", "-c", "taskset -p 2 $(cat /run/ssi/proc/1/root/run/ssi/ssid.pid)")
+    given = os.urandom(64 << 20)
+    assert pair.run(1, "md5sum", given=given).split()[0] == hashlib.md5(given).hexdigest()
 
 
 @pytest.mark.parametrize(
