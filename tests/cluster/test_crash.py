@@ -181,9 +181,10 @@ SLOW = """\
 rm -f /run/go /run/stopped
 mv /sbin/fence_ssi /sbin/fence_ssi.now && cat >/sbin/fence_ssi <<end && chmod +x /sbin/fence_ssi
 #!/bin/sh
+cat >/run/given # dlm_controld writes this after the fork
 kill -STOP \\$PPID; echo \\$PPID >/run/stopped
 until [ -e /run/go ]; do sleep 0.1; done
-exec /sbin/fence_ssi.now
+exec /sbin/fence_ssi.now </run/given
 end
 """
 
