@@ -154,12 +154,15 @@ def test_both_ends_move(trio: Cluster, where: str) -> None:
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 def test_a_client_that_is_preempted_in_its_call_is_not_refused(trio: Cluster, kind: str) -> None:
     """The server may begin to move between a client's look at the table and its packet."""
-    where = f"{kind} 127.0.0.1 1105"
-    with running(trio, 1, f"serve {where}") as (_, server):
-        with running(trio, 3, f"crowd {where}") as (crowd, _):
-            for node in 2, 1, 2, 1, 2, 1:
-                trio.run(1, "migrate", str(node), server)
-            assert hear(crowd, prompt=True) == ""
+    where = f"{kind} 127.0.0.1 7105"
+    with (
+        running(trio, 1, f"serve {where}") as (_, server),
+        running(trio, 3, f"crowd {where}") as (crowd, first),
+    ):
+        assert first == "asks"
+        for node in 2, 1, 2, 1, 2, 1:
+            trio.run(1, "migrate", str(node), server)
+        assert hear(crowd, prompt=True) == "done"
 
 
 @pytest.mark.slow

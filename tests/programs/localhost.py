@@ -81,19 +81,21 @@ def flood():
 
 def crowd():
     """Ask by many processes that seldom get the CPU, until there is input; print the errors."""
-    for first in range(2000, 32000, 1000):
+    firsts = range(33000, 60000, 900)  # no server of another test has these ports
+    for first in firsts:
         if not os.fork():
             os.nice(19)
             try:
-                (connect_from if KIND == "tcp" else send_from)(range(first, first + 1000))
+                (connect_from if KIND == "tcp" else send_from)(range(first, first + firsts.step))
             except OSError as error:
                 print(type(error).__name__, flush=True)
             os._exit(0)
     print("asks", flush=True)
     while not has_input():
         sum(range(100_000))
-    for _ in range(30):
+    for _ in firsts:
         os.wait()
+    print("done")
 
 
 def has_input():
