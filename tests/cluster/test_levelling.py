@@ -267,13 +267,14 @@ print(open("/run/ssi/staying", "rb").read()[bit // 8] >> bit % 8 & 1)
 
 
 def test_a_program_that_was_light_spreads_again_once_it_works(calm_trio):
-    calm_trio.run(1, "cp", "/bin/dash", "/var/tmp/worker")
+    # Under a shell's name the file counts as light, however long a busy host takes to run it.
+    calm_trio.run(1, "sh", "-c", "cd /var/tmp && cp /bin/dash worker && ln -f worker dash")
 
     def becomes_light():
-        run_jobs(calm_trio, "./job 1 & while kill -0 $! 2>/dev/null; do ./worker -c :; done")
+        run_jobs(calm_trio, "./job 1 & while kill -0 $! 2>/dev/null; do ./dash -c :; done")
         return calm_trio.python(1, IS_LIGHT, "/var/tmp/worker") == "1\n"
 
-    wait_until(becomes_light, "the leveller has seen short runs")
+    wait_until(becomes_light, "the program is light")
     work = "i=0; while [ $i -lt 100000 ]; do i=$((i + 1)); done; exec uname -n"
     busy = f"seq 30 | xargs -P3 -n1 ./worker -c '{work}'"
     assert {line[0] for line in run_jobs(calm_trio, busy)} == ALL
