@@ -119,6 +119,13 @@ def ask(cluster: Cluster, node: int, port: int, count: int, at: str = CLUSTER_AD
     return cluster.try_run(node, "python3", "-c", ASK, str(port), str(count), at)
 
 
+def wait_answered(cluster: Cluster, node: int, port: int, at: str, *, timeout_s: float) -> None:
+    """Wait until any server answers a client on `node`."""
+    wait_until(
+        lambda: not ask(cluster, node, port, 1, at).status, f"{at} answers", timeout_s=timeout_s
+    )
+
+
 def wait_leads(
     cluster: Cluster, port: int, *nodes: int, at: str = CLUSTER_ADDRESS, timeout_s: float = 60,
     asker: int = 0,
@@ -306,8 +313,11 @@ def test_the_director_dies(trio: Cluster) -> None:
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
         trio.crash(director)
         # Before the others forget where the addresses were.
-        wait_leads(trio, 7400, *others, timeout_s=15)
-        wait_leads(trio, 7400, *others, at=IPV6, timeout_s=15)
+        wait_answered(trio, max(others), 7400, CLUSTER_ADDRESS, timeout_s=15)
+        wait_answered(trio, max(others), 7400, IPV6, timeout_s=15)
+        # A busy node has less weight, and gets none of the first hundreds of connections.
+        wait_leads(trio, 7400, *others)
+        wait_leads(trio, 7400, *others, at=IPV6)
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
 
 
