@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import subprocess
 from collections.abc import Iterator
@@ -117,13 +118,6 @@ def serving(
 def ask(cluster: Cluster, node: int, port: int, count: int, at: str = CLUSTER_ADDRESS) -> Result:
     """Connect from `node` so many times; the output says which nodes have answered."""
     return cluster.try_run(node, "python3", "-c", ASK, str(port), str(count), at)
-
-
-def wait_answered(cluster: Cluster, node: int, port: int, at: str, *, timeout_s: float) -> None:
-    """Wait until any server answers a client on `node`."""
-    wait_until(
-        lambda: not ask(cluster, node, port, 1, at).status, f"{at} answers", timeout_s=timeout_s
-    )
 
 
 def wait_leads(
@@ -300,9 +294,22 @@ def test_a_node_dies(trio: Cluster, at: str) -> None:
         assert list(said) == list(said.values())
 
 
+# Opens 50 connections, and keeps them open: IPVS would give 250 closed ones to a less busy node.
+HOLD = """
+import socket, sys
+lines = [socket.create_connection((sys.argv[1], 7400), 5) for _ in range(50)]
+print(*sorted({line.recv(1).decode() for line in lines}))
+"""
+
+
 def test_the_director_dies(trio: Cluster) -> None:
     director = init_node(trio)
     others = [node for node in NODES if node != director]
+
+    def reaches_all(at: str) -> bool:
+        done = trio.try_run(max(others), "python3", "-c", HOLD, at)
+        return done.status == 0 and done.out.split() == [str(node) for node in others]
+
     with (
         serving(trio, 7400, *others),
         keeping(trio, others[0], 7400, 2) as first,
@@ -313,11 +320,8 @@ def test_the_director_dies(trio: Cluster) -> None:
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
         trio.crash(director)
         # Before the others forget where the addresses were.
-        wait_answered(trio, max(others), 7400, CLUSTER_ADDRESS, timeout_s=15)
-        wait_answered(trio, max(others), 7400, IPV6, timeout_s=15)
-        # A busy node has less weight, and gets none of the first hundreds of connections.
-        wait_leads(trio, 7400, *others)
-        wait_leads(trio, 7400, *others, at=IPV6)
+        for at in CLUSTER_ADDRESS, IPV6:
+            wait_until(functools.partial(reaches_all, at), f"{at} leads to {others}", timeout_s=15)
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
 
 
