@@ -30,6 +30,7 @@ from ssi.host.cluster.client import connect
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.disk import copy_disk, make_blank
 from ssi.host.uml.activity import read_activity
+from ssi.host.uml.cmdline import DELAY_LOOP
 from ssi.host.uml.process import group_members
 from support.clusters import Cluster, Images
 
@@ -110,7 +111,7 @@ def _bare_kernel(
         f"initrd={ramdisk}", "rdinit=/sbin/bare-boot",
         f"ubd0={directory / 'root.img'}", f"ubd1={directory / 'swap'}",
         "con=null", f"con0=fd:{theirs.fileno()}", "ssl=null",
-        "seccomp=on", "panic=-1", "noreboot", "quiet",
+        "seccomp=on", "panic=-1", "noreboot", "quiet", DELAY_LOOP,
     ]  # fmt: skip
     with ours, (directory / "log").open("wb") as log:
         process = subprocess.Popen(

@@ -18,6 +18,8 @@
  * ever for a dead node that the others' joins name. So corosync gets no packet of another node
  * until its first ring is idle.
  *
+ * ssid hears of each join that corosync sends (src/ssi/node/cluster/silence.py).
+ *
  * The structures are the beginnings of those in exec/totemsrp.c.
  */
 #define _GNU_SOURCE
@@ -27,6 +29,7 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 enum { MAGIC = 0xC070, ROTATIONS = 10 };
@@ -124,6 +127,16 @@ ssize_t recvmsg(int fd, struct msghdr *message, int flags)
 	return -1;
 }
 
+static void tell_of_join(void)
+{
+	static const struct sockaddr_un ssid = { AF_UNIX, "/run/ssi/joins.sock" };
+	static int fd = -1;
+
+	if (fd < 0)
+		fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+	(void)sendto(fd, "", 1, 0, (const struct sockaddr *)&ssid, sizeof(ssid));
+}
+
 /* A corosync that sends a join has given up its ring, for example after the token's loss. */
 ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
 {
@@ -133,6 +146,8 @@ ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
 	if (parse(message, size, &packet) && packet.type == JOIN) {
 		own_node = packet.sender;
 		rotations = 0;
+		if (!message->msg_name) /* corosync's copy for itself */
+			tell_of_join();
 	}
 	return size;
 }

@@ -63,6 +63,7 @@ class Value:
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
+        cls.__doc__ = cls.__doc__ or cls.__name__  # or dataclass renders the signature
         dataclasses.dataclass(repr=False, eq=False)(cls)
 
     def __eq__(self, other: object) -> bool:

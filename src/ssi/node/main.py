@@ -33,8 +33,8 @@ def start_network(settings: Settings) -> None:
     write_bytes(f"/proc/sys/net/ipv6/conf/{settings.interface}/accept_dad", b"0")
     # At this limit of all UDP sockets, which any user can reach, corosync would receive nothing.
     write_bytes("/proc/sys/net/ipv4/udp_mem", b"%d %d %d" % (3 * (NO_LIMIT_PAGES,)))
+    write_bytes("/proc/sys/kernel/hostname", node_name(settings.node).encode())
     for argv in (
-        ["hostname", node_name(settings.node)],
         ["ip", "addr", "replace", address, "broadcast", "+", "dev", settings.interface],
         ["ip", "addr", "replace", address6, "dev", settings.interface],
         ["ip", "link", "set", settings.interface, "up"],
@@ -52,6 +52,7 @@ def raise_priority() -> None:
 
 def main() -> int:
     """Run the daemon; PID 1 calls this again whenever the daemon ends."""
+    gc.disable()  # imports make no garbage
     restarted = os.path.isdir(RUN)
     os.makedirs(RUN, mode=0o700, exist_ok=True)
     os.chdir("/")
@@ -80,6 +81,7 @@ def main() -> int:
     log = set_up_logging(settings.node)
     # Loaded objects stay: the garbage collector need not scan them.
     gc.freeze()
+    gc.enable()
     with asyncio.Runner(loop_factory=Loop) as runner:
         runner.get_loop().set_default_executor(ThreadPoolExecutor(initializer=raise_priority))
         runner.run(run(settings, log, corosync_fd, listener, restarted=restarted))

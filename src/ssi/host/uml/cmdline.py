@@ -9,6 +9,9 @@ from pathlib import Path
 from ssi.common.addresses import wire_argument
 from ssi.common.wire import Value
 
+DELAY_LOOP = "lpj=30000000"
+"""Spares the kernel 0.1 s of calibration: no driver of UML needs exact busy waits."""
+
 
 class NodeSpec(Value):
     """The files and settings of a virtual node."""
@@ -64,7 +67,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         "seccomp=off" if spec.guarded else "seccomp=on",
         # A node that panics or reboots must end: the other nodes wait for its death.
         "panic=-1", "noreboot",
-        "quiet",
+        "quiet", DELAY_LOOP,
         f"ssi.node={spec.node}",
         *spec.extra,
     ]  # fmt: skip

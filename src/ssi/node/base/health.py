@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from ssi.common.hostmessages import Heartbeat
 from ssi.node.base.hostline import HostLine
+from ssi.node.base.rest import tick
 from ssi.node.base.waiting import wait_until
 
 logger = logging.getLogger(__name__)
@@ -61,7 +62,7 @@ async def beat(host: HostLine) -> None:
     while True:
         now_s = time.monotonic()
         host.send(Heartbeat([line for line, until_s in _failures.values() if now_s < until_s]))
-        await asyncio.sleep(BEAT_S)
+        await tick(BEAT_S)
 
 
 @contextlib.asynccontextmanager

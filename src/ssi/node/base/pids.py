@@ -11,13 +11,13 @@ alone.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import logging
 import secrets
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from ssi.node.base.rest import tick
 from ssi.node.base.smallfiles import read_record, write_bytes
 
 logger = logging.getLogger(__name__)
@@ -98,7 +98,7 @@ async def maintain_range(node: int) -> None:
     wraps, before, last = FIRST.exists(), -1, 0
     while True:
         # No event reports the counter.
-        await asyncio.sleep(IDLE_POLL_S if wraps and last == before else POLL_S)
+        await tick(IDLE_POLL_S if wraps and last == before else POLL_S)
         before, last = last, int(read_record(LAST))
         if last >= limit or last < first_pid(node):
             logger.info("PIDs begin again: the last PID was %d", last)

@@ -7,7 +7,6 @@ and a call that waits for the root in the loop's thread.
 
 from __future__ import annotations
 
-import asyncio
 import faulthandler
 import os
 import queue
@@ -19,6 +18,7 @@ from ssi.common.hostmessages import Log
 from ssi.common.logline import now_us
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.logs import NodeLog
+from ssi.node.base.rest import tick
 
 CONSOLE = "/dev/console"
 TURN_S = 2.0
@@ -62,7 +62,7 @@ async def watch(host: HostLine, log: NodeLog, path: str = CONSOLE, turn_s: float
     thread.start()
     try:
         while True:
-            await asyncio.sleep(turn_s)
+            await tick(turn_s)
             turns.put(True)
     finally:
         turns.put(False)

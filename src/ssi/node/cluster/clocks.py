@@ -92,7 +92,9 @@ class Clocks:
 
     async def _follow(self, leader: int) -> None:
         try:
-            samples = [await self._sample(leader) for _ in range(SAMPLES)]
+            samples = [await self._sample(leader)]
+            while len(samples) < SAMPLES and abs(samples[-1].ahead_s) > CALM_S:
+                samples.append(await self._sample(leader))
         except SsiError as error:
             logger.info("clock: %s", error)
             return

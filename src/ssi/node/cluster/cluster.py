@@ -92,6 +92,7 @@ class Cluster:
     async def run(self) -> None:
         """Ask again from time to time while the state is not known, until cancelled."""
         while True:
+            await self.changes.wait_for(lambda: self.known is None)
             await asyncio.sleep(AGAIN_S)
             if self._group:
                 self._take(self._replica.ask_again())

@@ -58,7 +58,6 @@ class Members:
             async with asyncio.timeout(timeout_s):
                 quorum = await retry(lambda: Quorum(self._see))
                 self._votes = await retry(lambda: Connection("votequorum", 8, None))
-                counters = await retry(silence.Counters)
                 await retry(quorum.track)
         except TimeoutError as error:
             raise TimedOut(
@@ -69,7 +68,7 @@ class Members:
         def report(heard: set[int], failed: set[int]) -> None:
             loop.call_soon_threadsafe(self._on_joins, heard, failed)
 
-        threading.Thread(target=silence.watch, args=(counters, report), daemon=True).start()
+        threading.Thread(target=silence.watch, args=(report,), daemon=True).start()
         loop.add_reader(quorum.fileno(), self._dispatch, quorum)
         # The datagram connection does not show corosync's end.
         loop.add_reader(self._corosync_fd, self._lose, self._corosync_fd)

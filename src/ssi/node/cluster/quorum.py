@@ -38,15 +38,13 @@ class CorosyncError(SsiError):
 class Connection:
     """A connection to one of corosync's services, through its C library."""
 
-    def __init__(
-        self, service: str, version: int, *arguments: object, opener: str = "initialize"
-    ) -> None:
+    def __init__(self, service: str, version: int, *arguments: object) -> None:
         """Connect, or raise CorosyncError: while corosync starts, try again."""
         self._service = service
         self._library = ctypes.CDLL(f"lib{service}.so.{version}")
         handle = ctypes.c_uint64()
         self._handle: object = ctypes.byref(handle)
-        self.call(opener, *arguments)
+        self.call("initialize", *arguments)
         self._handle = handle
         fd = ctypes.c_int()
         self.call("fd_get", ctypes.byref(fd))

@@ -13,6 +13,7 @@ from ssi.node.base.health import auto_restart
 from ssi.node.base.hostline import HostLine, open_raw, wrap_line
 from ssi.node.base.logs import NodeLog
 from ssi.node.base.power import give_up, power_off
+from ssi.node.base.rest import REST
 from ssi.node.base.settings import BOOT_ID, MIRROR, Settings
 from ssi.node.cluster.clocks import Clocks
 from ssi.node.cluster.cluster import Cluster
@@ -82,6 +83,7 @@ async def run(  # noqa: PLR0915 - only wiring
         ics = Ics(settings.node, settings.cluster, boot_id)
         host.on(Key, lambda message: ics.set_key(message.key))
         cluster.on_change.append(lambda _, now: ics.set_members(now.view))
+        cluster.on_change.append(lambda *_: REST.end())
         space = ProcessSpace(settings, cluster, ics, launcher)
         shared = Shared(cluster, ics, launcher, space)
         proc = Proc(
@@ -126,7 +128,7 @@ async def run(  # noqa: PLR0915 - only wiring
             kernellog.follow(log, at_end=restarted), health.beat(host),
             watchdog.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
             ics.run(), auto_restart("the clock", Clocks(cluster, ics).run), local.run(), disk.run(),
-            heap.trim(),
+            heap.trim(), REST.watch(),
         ):  # fmt: skip
             group.create_task(service)
         opening = group.create_task(open_node())

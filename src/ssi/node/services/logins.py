@@ -18,6 +18,7 @@ from pathlib import Path
 from ssi.common.textfile import parse_users
 from ssi.common.wire import Value
 from ssi.node.base.processes import read_stat
+from ssi.node.base.rest import REST, tick
 from ssi.node.base.smallfiles import read_text
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.userland.root import SYSROOT
@@ -127,4 +128,5 @@ async def publish_logins(cluster: Cluster) -> None:
                     _write_sessions, directory, cluster.node, logins, view.alive
                 )
                 written = logins, view.alive
-        await asyncio.sleep(LOOK_S)
+        # A login starts a process, but a logout need not.
+        await (tick if logins else REST.wait_poll)(LOOK_S)

@@ -14,6 +14,7 @@ from typing import TypeVar
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 from ssi.common.textfile import decode_text
+from ssi.node.base.rest import tick
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.addresses import MAX_LISTED, Addresses, Listed, SetAddresses
 from ssi.node.services.address.elements import CHILDREN, TEXT, Element, parse_elements
@@ -147,4 +148,4 @@ async def follow_conf(cluster: Cluster) -> None:
             for fault in parsed.faults:
                 logger.warning("/%s: %s", FILE, fault)
             cluster.propose(SetAddresses(parsed))
-        await asyncio.sleep(POLL_S)
+        await tick(POLL_S)

@@ -20,6 +20,7 @@ from ssi.common.nodes import NodeNumber
 from ssi.node.base import features
 from ssi.node.base.health import auto_restart
 from ssi.node.base.hostline import HostLine
+from ssi.node.base.rest import REST, SLOWER
 from ssi.node.base.settings import Settings
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import wait_at_most
@@ -211,7 +212,8 @@ class ClusterAddress:
                 self._cluster.propose(news)
             seen = changed
             self._poll_now.clear()
-            await wait_at_most(POLL_S, self._poll_now.wait())
+            is_calm = localhost and REST and not self._list_unsettled()
+            await wait_at_most(POLL_S * (SLOWER if is_calm else 1), self._poll_now.wait())
 
     def _find_news(self) -> Listen | None:
         """Return the operation that reports this node's servers, if the state needs one."""

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Record, Value
+from ssi.node.base.rest import SLOWER
 from ssi.node.services.leveller.choice import Load
 
 LISTENERS = 2
@@ -28,6 +29,8 @@ class News(Value):
 
     load: Load
     seen_s: float
+    rests: bool = False
+    """A resting node sends its load rarely, so its news lasts longer."""
 
 
 class Rumor(Record):
@@ -36,6 +39,7 @@ class Rumor(Record):
     node: NodeNumber
     age_s: float
     load: Load
+    rests: bool = False
 
 
 class Gossip:
@@ -45,29 +49,36 @@ class Gossip:
         self._node = node
         self._known: dict[int, News] = {}
 
-    def put(self, node: int, load: Load, seen_s: float) -> None:
+    def put(self, node: int, load: Load, seen_s: float, *, rests: bool = False) -> None:
         """Record a load unless a fresher load is known."""
         known = self._known.get(node)
         if known is None or known.seen_s <= seen_s:
-            self._known[node] = News(load, seen_s)
+            self._known[node] = News(load, seen_s, rests)
 
     def list_fresh(self, members: Collection[int], now_s: float) -> Mapping[int, News]:
         """Return the news of `members` that is not too old."""
-        oldest_s = now_s - limit_age(len(members))
+        limit_s = limit_age(len(members))
         self._known = {node: news for node, news in self._known.items() if node in members}
-        return {node: news for node, news in self._known.items() if news.seen_s >= oldest_s}
+        return {
+            node: news
+            for node, news in self._known.items()
+            if now_s - news.seen_s <= limit_s * (SLOWER if news.rests else 1)
+        }
 
     def render(self, members: Collection[int], now_s: float) -> list[Rumor]:
         """Return the news to send to other nodes."""
         fresh = self.list_fresh(members, now_s).items()
         latest = sorted(fresh, key=lambda one: one[1].seen_s, reverse=True)[:WINDOW]
-        return [Rumor(node, round(now_s - news.seen_s, 2), news.load) for node, news in latest]
+        return [
+            Rumor(node, round(now_s - news.seen_s, 2), news.load, news.rests)
+            for node, news in latest
+        ]
 
     def merge(self, rumors: Iterable[Rumor], now_s: float) -> None:
         """Record the news from another node."""
         for one in rumors:
             if one.node != self._node:
-                self.put(one.node, one.load, now_s - max(0.0, one.age_s))
+                self.put(one.node, one.load, now_s - max(0.0, one.age_s), rests=one.rests)
 
     def choose_listeners(self, members: Collection[int]) -> list[int]:
         """Return the nodes to tell in this round."""

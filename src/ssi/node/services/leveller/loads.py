@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 from ssi.common.errors import SsiError
 from ssi.common.wire import Record
 from ssi.node.base.pids import origin_of
+from ssi.node.base.rest import REST
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -35,7 +36,9 @@ class Expected(Record):
     """The PID of a program that has begun there, whose end this node sees."""
 
 
-class SpreadLoads(Request[None], kind="loads"):
+class SpreadLoads(Request[Sequence[Rumor]], kind="loads"):
+    """A resting receiver answers with the loads that it knows."""
+
     loads: Sequence[Rumor]
 
 
@@ -45,6 +48,8 @@ class Loads:
     def __init__(self, cluster: Cluster, ics: Ics, is_away: Callable[[int], bool]) -> None:
         """`is_away` tells whether a process of this node runs on another node."""
         self.meter = Meter(cluster.node)
+        self.measured = asyncio.Event()
+        """Set after each periodic measurement."""
         self._is_away = is_away
         self._cluster = cluster
         self._ics = ics
@@ -57,8 +62,17 @@ class Loads:
         """The nodes that may have work."""
         return self._cluster.state.view.members
 
-    async def _on_loads(self, request: SpreadLoads, _: Call) -> None:
+    async def _on_loads(self, request: SpreadLoads, _: Call) -> Sequence[Rumor]:
         self._gossip.merge(request.loads, time.monotonic())
+        return self._render() if REST else ()
+
+    def _put_own(self) -> None:
+        seen_s = time.monotonic() if REST else self.meter.measured_s
+        self._gossip.put(self._cluster.node, self.meter.load, seen_s, rests=bool(REST))
+
+    def _render(self) -> list[Rumor]:
+        self._put_own()
+        return self._gossip.render(self.members, time.monotonic())
 
     def put(self, node: int, load: Load) -> None:
         """Record the load that `node` has just reported."""
@@ -75,7 +89,7 @@ class Loads:
     def list_all(self) -> dict[int, Load]:
         """Return the nodes' loads, with the jobs that this node has started and ended since."""
         own = self._cluster.node
-        self._gossip.put(own, self.meter.load, self.meter.measured_s)
+        self._put_own()
         fresh = self._gossip.list_fresh(self.members, time.monotonic())
         self._expected = [
             one
@@ -104,14 +118,15 @@ class Loads:
         return choice.choose_place(1.0, 0, self.list_all(), own) or own
 
     async def run(self) -> None:
-        """Send the known loads to one or two other nodes each second, until cancelled."""
+        """Send the known loads to one or two other nodes after each `measured`, until cancelled."""
         while True:
-            await asyncio.sleep(GOSSIP_S)  # gossip is periodic
-            self._gossip.put(self._cluster.node, self.meter.load, self.meter.measured_s)
-            request = SpreadLoads(self._gossip.render(self.members, time.monotonic()))
+            await self.measured.wait()
+            self.measured.clear()
+            request = SpreadLoads(self._render())
             listeners = self._gossip.choose_listeners(self.members)
             await asyncio.gather(*(self._send(node, request) for node in listeners))
 
     async def _send(self, node: int, request: SpreadLoads) -> None:
         with contextlib.suppress(SsiError):
-            await self._ics.ask(node, request, timeout_s=GOSSIP_S)
+            rumors = await self._ics.ask(node, request, timeout_s=GOSSIP_S)
+            self._gossip.merge(rumors, time.monotonic())

@@ -19,6 +19,7 @@ from ssi.node.base.caller import Caller, Pid
 from ssi.node.base.listening import DIRECTORY
 from ssi.node.base.pids import RANGE, origin_of
 from ssi.node.base.processes import list_pids
+from ssi.node.base.rest import REST
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import by_own_thread, wait_readable, wait_until
 from ssi.node.cluster.cluster import Cluster
@@ -150,9 +151,10 @@ class Leveller:
 
     async def _watch(self) -> None:
         while True:
-            await asyncio.sleep(POLL_S)  # no event reports the load
+            await REST.wait_poll(POLL_S)  # no event reports the load
             self._look()
             self._measured.set()
+            self.loads.measured.set()
             loads = self._select_allowed(self.loads.list_foreign())
             self._placing.programs.update(find_limit(loads, self._cluster.node))
 

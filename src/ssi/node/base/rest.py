@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A node rests while no process starts or computes. ssid then polls rarely.
+
+A wakeup with cold caches costs more than a poll's own work, so all polls share the same moments.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+
+from ssi.common.changes import Changes
+from ssi.node.base.smallfiles import closing_fd
+
+WATCH_S = 1.0
+QUIET_LOOKS = 5
+"""A node rests after this many looks without work."""
+BUSY = 0.1
+"""The share of one CPU that counts as work."""
+SLOWER = 8
+"""The factor by which a resting node's polls are rarer."""
+LINE = 128
+
+
+async def tick(period_s: float) -> None:
+    """Sleep until the clock shows the next multiple of `period_s`."""
+    now_s = asyncio.get_running_loop().time()
+    await asyncio.sleep(period_s - now_s % period_s)
+
+
+class Rest:
+    """Whether this node rests."""
+
+    def __init__(self) -> None:
+        self._quiet = 0
+        self._looks = 0
+        self._last_pid = 0
+        self._busy_s = 0.0
+        self._changes = Changes()
+
+    def __bool__(self) -> bool:
+        return self._quiet >= QUIET_LOOKS
+
+    def note(self, last_pid: int, busy_s: float) -> None:
+        """Take one look: the newest PID, and the CPU time that the node has used."""
+        works = last_pid != self._last_pid or busy_s - self._busy_s >= BUSY * WATCH_S
+        self._last_pid, self._busy_s = last_pid, busy_s
+        self._quiet = 0 if works else self._quiet + 1
+        self._looks += 1
+        if works or self._looks % SLOWER == 0:
+            self._changes.notify()
+
+    def end(self) -> None:
+        """Poll at the usual rate again, for a reason outside this node."""
+        self._quiet = 0
+        self._changes.notify()
+
+    async def wait_poll(self, period_s: float) -> None:
+        """Wait for the next poll: for `period_s`, or at rest for longer, but only until work."""
+        if not self:
+            await tick(period_s)
+        else:
+            due = self._looks + SLOWER * (math.ceil(period_s / WATCH_S) - 1)
+            await self._changes.wait_for(lambda: not self or self._looks > due)
+
+    async def watch(self) -> None:
+        """Look at the node's work, until cancelled."""
+        cpus = os.cpu_count() or 1
+        with (
+            closing_fd(os.open("/proc/loadavg", os.O_RDONLY)) as load,
+            closing_fd(os.open("/proc/uptime", os.O_RDONLY)) as uptime,
+        ):
+            while True:
+                await tick(WATCH_S)
+                up_s, idle_s = map(float, os.pread(uptime, LINE, 0).split())
+                self.note(int(os.pread(load, LINE, 0).split()[-1]), cpus * up_s - idle_s)
+
+
+REST = Rest()
