@@ -18,6 +18,9 @@
  * ever for a dead node that the others' joins name. So corosync gets no packet of another node
  * until its first ring is idle.
  *
+ * Each node reads each node's joins, so corosync repeats a join on the network only after a pause
+ * that grows with the square of the nodes.
+ *
  * ssid hears of each join that corosync sends (src/ssi/node/cluster/silence.py).
  *
  * The structures are the beginnings of those in exec/totemsrp.c.
@@ -30,9 +33,11 @@
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/un.h>
+#include <time.h>
 #include <unistd.h>
 
 enum { MAGIC = 0xC070, ROTATIONS = 10 };
+enum { PAUSE_PER_PAIR_US = 200 }; /* as in src/ssi/common/totem.py */
 enum { TOKEN, MULTICAST, MERGE, JOIN };
 
 struct ring {
@@ -54,6 +59,10 @@ struct packet {
 			uint32_t sender, message, own_message;
 			struct ring ring;
 		} multicast;
+		struct join {
+			uint32_t sender, known, failed;
+			uint64_t ring;
+		} __attribute__((packed)) join;
 	};
 } __attribute__((packed));
 
@@ -137,10 +146,27 @@ static void tell_of_join(void)
 	(void)sendto(fd, "", 1, 0, (const struct sockaddr *)&ssid, sizeof(ssid));
 }
 
+/* The lists of a join only grow until the next ring, so their lengths stand for them. */
+static bool is_early_repetition(const struct join *join)
+{
+	static struct join last;
+	static int64_t next_us;
+	struct timespec now;
+	int64_t now_us;
+
+	(void)clock_gettime(CLOCK_MONOTONIC, &now);
+	now_us = now.tv_sec * 1000000 + now.tv_nsec / 1000;
+	if (now_us < next_us && !memcmp(join, &last, sizeof(last)))
+		return true;
+	last = *join;
+	next_us = now_us + (int64_t)join->known * join->known * PAUSE_PER_PAIR_US;
+	return false;
+}
+
 /* A corosync that sends a join has given up its ring, for example after the token's loss. */
 ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
 {
-	const ssize_t size = syscall(SYS_sendmsg, fd, message, flags);
+	const ssize_t size = message->msg_iovlen ? (ssize_t)message->msg_iov->iov_len : 0;
 	struct packet packet;
 
 	if (parse(message, size, &packet) && packet.type == JOIN) {
@@ -148,6 +174,8 @@ ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
 		rotations = 0;
 		if (!message->msg_name) /* corosync's copy for itself */
 			tell_of_join();
+		else if (is_early_repetition(&packet.join))
+			return size;
 	}
-	return size;
+	return syscall(SYS_sendmsg, fd, message, flags);
 }

@@ -29,4 +29,4 @@ def run(args: argparse.Namespace) -> int:
     if args.json:
         print_json({"id": place.id, "nodes": answer["nodes"]})
     windows.open_windows(place.id, answer["nodes"], args.console)
-    return 0
+    return 1 if answer.get("failed") else 0

@@ -30,8 +30,8 @@ LEAST_MB = 128
 MIRROR_MB = 400
 """The leader of a mirror needs free memory for each write, also while memory is short."""
 SWAP_MB = 64
-LARGE = 16
-LARGE_TOKEN_MS = 5000
+TOKEN_EACH_MS = 250
+"""The token passes each node, and may wait for a CPU of the host at each."""
 """So many kernels share few CPUs: while they boot, some are silent for seconds."""
 
 
@@ -61,8 +61,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--guarded", action="store_true",
                         help="keep nodes' users out of the kernels' memory (slower)")  # fmt: skip
     parser.add_argument("--token", metavar="MS", default=None,
-                        help=f"time after which a silent node is suspected ({TOKEN_MS}; "
-                             f"{LARGE_TOKEN_MS} for more than {LARGE} nodes)")  # fmt: skip
+                        help=f"time after which a silent node is suspected ({TOKEN_MS}, "
+                             f"or {TOKEN_EACH_MS} for each node if that is more)")  # fmt: skip
     parser.add_argument("--console", choices=("auto", "none", "xterm", "tmux"), default="auto",
                         help="windows for the consoles")  # fmt: skip
     add_json(parser)
@@ -123,7 +123,7 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     spec = ClusterSpec(
         id=find_free_cluster() if args.new else args.cluster, kernel=kernel, ramdisk=ramdisk,
         root_source="", memory_mib=memory, disks=args.disks, swap_mib=swap, cpus=cpus,
-        token_ms=token or (TOKEN_MS if count <= LARGE else LARGE_TOKEN_MS),
+        token_ms=token or max(TOKEN_MS, count * TOKEN_EACH_MS),
         publish=tuple(args.publish), guarded=args.guarded or config.guarded,
         addresses=tuple(dict.fromkeys(args.address or [CLUSTER_ADDRESS])),
     )  # fmt: skip
@@ -139,14 +139,14 @@ def run(args: argparse.Namespace) -> int:
     request = _request(args, config)
     windows.check(args.console)
     explicit_root = bool(args.root or config.root)
-    place, notes = start_cluster(request, show_phase, explicit_root=explicit_root)
+    place, nodes, notes = start_cluster(request, show_phase, explicit_root=explicit_root)
     for note in notes:
         talk(note)
-    count = len(request.nodes)
+    count = len(nodes)
     if args.json:
-        print_json({"id": place.id, "nodes": list(request.nodes)})
+        print_json({"id": place.id, "nodes": nodes})
     else:
         plural = "node" if count == 1 else "nodes"
         print_line(f"Cluster {place.id} has been started with {count} {plural}")
-    windows.open_windows(place.id, request.nodes, args.console)
-    return 0
+    windows.open_windows(place.id, nodes, args.console)
+    return 0 if count == len(request.nodes) else 1

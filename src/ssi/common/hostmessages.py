@@ -68,6 +68,10 @@ class Going(Tagged, kind="going"):
     how: str
 
 
+class Unmounted(Tagged, kind="unmounted"):
+    """A large cluster goes down, and the node waits in the ring to be switched off with all."""
+
+
 class Log(Tagged, kind="log"):
     """A log line; its time is in microseconds."""
 

@@ -12,6 +12,9 @@ from ssi.common.errors import UsageError
 MAX_NODE = 127
 """PIDs have 22 bits, 15 of them local to a node, so nodes have seven: 1..127."""
 
+FEW = 8
+"""A cluster of more nodes starts and stops in a way that needs fewer new rings."""
+
 NodeNumber = Annotated[int, range(1, MAX_NODE + 1)]
 """The type of a field that holds a node number (ssi.common.wire)."""
 

@@ -16,6 +16,8 @@ PORT = 905
 TOKEN_MS = 2000
 """The default time after which a ring misses a silent node."""
 
+PAUSE_PER_PAIR_S = 0.0002
+
 _JOIN = struct.Struct("<4sxIIIIIQ")
 """The kind; sender and receiver of the packet; sender, two list lengths and ring of the join."""
 _KIND = struct.pack("<HBB", 0xC070, 3, 3)
@@ -39,6 +41,11 @@ def find_joiner(packet: bytes) -> int | None:
     return int(_JOIN.unpack_from(packet)[1])
 
 
+def find_pause_s(join: bytes) -> float:
+    """Return how long the sender of a join waits before a repetition (native/lib/joins.c)."""
+    return float(_JOIN.unpack_from(join)[4] ** 2 * PAUSE_PER_PAIR_S)
+
+
 def list_failed(join: bytes) -> list[int]:
     """Return the nodes that the sender of a join has given up."""
     known, failed = _JOIN.unpack_from(join)[4:6]
@@ -53,6 +60,14 @@ def render_leave(receiver: int, ring: int, gone: Collection[int]) -> bytes:
     of its ring, so the join names the receiver itself. A corosync that has a later ring than `ring`
     ignores the packet, unless it is looking for a new ring.
     """
-    nodes = [receiver, *gone, *gone]
-    head = _JOIN.pack(_KIND, 0, 0, receiver, 1 + len(gone), len(gone), ring)
-    return head + struct.pack(f"<{len(nodes)}I", *nodes)
+    return _render_join(receiver, ring, [receiver, *gone], gone)
+
+
+def render_invitation(receiver: int, ring: int, nodes: Collection[int]) -> bytes:
+    """Return the packet after which the corosync of `receiver` forms a ring with `nodes`."""
+    return _render_join(receiver, ring, nodes, ())
+
+
+def _render_join(receiver: int, ring: int, known: Collection[int], gone: Collection[int]) -> bytes:
+    head = _JOIN.pack(_KIND, 0, 0, receiver, len(known), len(gone), ring)
+    return head + struct.pack(f"<{len(known) + len(gone)}I", *known, *gone)

@@ -101,7 +101,12 @@ def _dump(value: Any) -> object:  # noqa: ANN401
         return list(value)
     if hasattr(value, "dump"):
         return value.dump()
-    return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    return {name: getattr(value, name) for name in _list_names(value.__class__)}
+
+
+@functools.cache
+def _list_names(kind: Any) -> list[str]:  # noqa: ANN401
+    return [field.name for field in dataclasses.fields(kind)]
 
 
 def decode(line: bytes) -> Message:

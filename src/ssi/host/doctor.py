@@ -17,6 +17,7 @@ from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host import probes
 from ssi.host.build.apt import find_mirror
+from ssi.host.capacity import read_available_mib
 from ssi.host.packages import Need, Package, read_packages
 from ssi.host.paths import SHIPPED, cache_dir, runtime_dir, state_dir
 
@@ -32,8 +33,6 @@ STATE_MIB = 1536
 """A cluster's root and swap, when the file system cannot share blocks with the cached image."""
 
 MODULES = ("rich", "shtab", "zstandard", "urwid", "starlette", "uvicorn", "wsproto")
-
-CONTAINER_LIMIT = Path("/sys/fs/cgroup/memory.max")
 
 SOCKET_PATH_BYTES = 107
 LONGEST_SOCKET = "10001-01234567/uml/n127-4194304-9999.notify"
@@ -106,7 +105,7 @@ def _check_space() -> Iterator[Check]:
         "memory files", Need.RUN, probes.try_executable_memory(), "executable",
         "nodes keep their memory in a memfd and run from it; let the security policy allow that",
     )  # fmt: skip
-    available = _available_memory_mib()
+    available = read_available_mib()
     yield _check(
         "memory", Need.RUN,
         None if available >= wanted else f"{available} MiB available, {wanted} are needed",
@@ -120,21 +119,6 @@ def _check_space() -> Iterator[Check]:
         "room for clusters", Need.RUN, state_dir(), STATE_MIB,
         "free some space (`ssi clean --kept`), or point XDG_STATE_HOME to a larger disk",
     )  # fmt: skip
-
-
-def _available_memory_mib() -> int:
-    for line in Path("/proc/meminfo").read_text().splitlines():
-        if line.startswith("MemAvailable:"):
-            return min(int(line.split()[1]) >> 10, _read_container_limit_mib())
-    return 0
-
-
-def _read_container_limit_mib() -> int:
-    """Return the memory limit of this container's cgroup, which /proc/meminfo ignores."""
-    try:
-        return int(CONTAINER_LIMIT.read_text()) >> 20
-    except (OSError, ValueError):  # no container, or "max"
-        return sys.maxsize
 
 
 def _check_free(name: str, need: Need, directory: Path, wanted_mib: int, remedy: str) -> Check:

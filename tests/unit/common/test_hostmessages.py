@@ -18,6 +18,7 @@ LINES = {
     m.RingChanged(4, True, (1,)): '"is":"view","ring":4,"quorate":true,"members":[1]',
     m.Heard((2,)): '"is":"silence","heard":[2]',
     m.Membership(3, (1,), 0, "UP"): '"is":"member","view":3,"members":[1],"init":0,"state":"UP"',
+    m.Unmounted(): '"is":"unmounted"',
     m.Going("halt"): '"is":"going","how":"halt"',
     m.Log(1, 2, "ssid", "x"): '"is":"log","time":1,"view":2,"source":"ssid","text":"x"',
     m.Director(()): '"is":"director","addresses":[]',

@@ -44,7 +44,7 @@ def test_shortages_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_containers_memory_limit_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "memory.max").write_text(f"{64 << 20}\n")
-    monkeypatch.setattr(doctor, "CONTAINER_LIMIT", tmp_path / "memory.max")
+    monkeypatch.setattr("ssi.host.capacity.CONTAINER_LIMIT", tmp_path / "memory.max")
     assert "64 MiB available, 480 are needed" in [check.found for check in doctor._check_space()]
 
 

@@ -94,6 +94,15 @@ def check_kernel_version(text: str) -> str:
     return text
 
 
+def check_corosync(version: str) -> None:
+    """Raise BuildError if `corosync -v` says that corosync lacks the nodes' transport."""
+    if "without_udpu" in version.split():
+        raise BuildError(
+            "the userland's corosync is built without the UDP transport, which the nodes need",
+            hint="build the root from Debian 13; docs/internals/size.md has other ways",
+        )
+
+
 def real_place(path: str) -> str:
     """Return where `path` really is, as /bin and the like are links into /usr."""
     relative = path.lstrip("/")
@@ -153,6 +162,7 @@ class RamdiskBuilder:
                 self._add(cpio.make_file(target, path.read_bytes, executable=executable))
 
     def _add_programs(self) -> None:
+        check_corosync(call(str(find_program("corosync")), "-v"))
         for name in self._manifest.programs:
             self._add_elf(find_program(name))
         for name in self._manifest.optional:

@@ -16,8 +16,10 @@ from typing import Any
 from ssi.common import wire
 from ssi.common.errors import NodeLost, ProtocolError, SsiError
 from ssi.common.line import Line
+from ssi.common.nodes import FEW
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message, Value
+from ssi.host.capacity import check_room
 from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import (
@@ -46,6 +48,8 @@ BEGIN_S = 10.0
 
 LEAVE_S = 20.0
 POLL_S = 2.0
+STEPS = {"ring": "have booted", "locks": "have joined, and mount the root"}
+"""The phases whose progress a large start reports."""
 
 
 class _Client(Value):
@@ -144,8 +148,16 @@ class Control:
     async def _boot(self, request: Start | Add, line: Line) -> Answer:
         """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
         new = sorted(set(request.nodes) - self._supervisor.members.keys())
+        if isinstance(request, Add):
+            check_room(len(new), len(self._supervisor.members))
+
+        passed = dict.fromkeys(STEPS, 0)
 
         def report(node: int, phase: str) -> None:
+            if phase in passed and node in new and len(new) > FEW:
+                passed[phase] += 1
+                if passed[phase] % FEW == 0 or passed[phase] == len(new):
+                    _send_notice(line, f"{passed[phase]} of {len(new)} nodes {STEPS[phase]}")
             line.post({"is": "phase", "node": node, "phase": phase})
 
         booting = asyncio.create_task(self._supervisor.start(new, report))
@@ -154,11 +166,15 @@ class Control:
             await asyncio.wait({booting, leaving}, return_when=asyncio.FIRST_COMPLETED)
             booting.cancel()
             await asyncio.wait({booting})
-            if not booting.cancelled():
-                booting.result()
+            failed = [] if booting.cancelled() else booting.result()
         finally:
             leaving.cancel()
-        return {"nodes": new, "cancelled": booting.cancelled(), "notes": self._supervisor.notes}
+        return {
+            "nodes": [node for node in new if node not in failed],
+            "failed": failed,
+            "cancelled": booting.cancelled(),
+            "notes": self._supervisor.notes,
+        }
 
     async def _start(self, request: Start, line: Line) -> Answer:
         started = False

@@ -17,6 +17,7 @@ from ssi.common.errors import SsiError
 from ssi.common.logfile import older
 from ssi.common.wire import Value
 from ssi.host.build.installer import Installation, install
+from ssi.host.capacity import check_room
 from ssi.host.cluster.client import OnEvent, ask
 from ssi.host.cluster.halves import merge_halves, split_root
 from ssi.host.cluster.key import make_key
@@ -237,12 +238,13 @@ def _make_directory(place: ClusterPlace) -> None:
 
 def start_cluster(
     request: StartRequest, on_event: OnEvent, *, explicit_root: bool
-) -> tuple[ClusterPlace, list[str]]:
-    """Start a cluster; return when all its nodes are up, with notes on missing features.
+) -> tuple[ClusterPlace, list[int], list[str]]:
+    """Start a cluster; return the nodes that have come up, and notes on missing features.
 
     A failure leaves nothing new behind.
     """
     check_images(request)
+    check_room(len(request.nodes))
     place = ClusterPlace(request.spec.id)
     notes = []
     with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
@@ -283,4 +285,4 @@ def start_cluster(
         with _saving_logs(place):
             answer = ask(place, Start(list(request.nodes)), on_event)
         undo.pop_all()
-    return place, [*notes, *map(str, answer["notes"])]
+    return place, answer["nodes"], [*notes, *map(str, answer["notes"])]

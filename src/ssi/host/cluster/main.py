@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import resource
 import signal
 
 from ssi.common.hostmessages import Log
@@ -48,6 +49,8 @@ def main(place: ClusterPlace, ready: int, root: int) -> int:
     log.setFormatter(LineFormatter(HOST, "supervisor"))
     logging.basicConfig(handlers=[log], level=logging.INFO)
     become_subreaper()
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     try:
         asyncio.run(_run(place, ready, root))
     except Exception:

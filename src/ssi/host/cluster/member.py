@@ -44,6 +44,7 @@ class Member:
     membership: Membership = NO_VIEW
     going: str = ""
     """The kind of cluster shutdown that this node reports: poweroff, halt or reboot."""
+    is_unmounted: bool = False
     why: str | None = None
     """Why the node ends: empty if the end was requested, None while the reason is unknown."""
 
@@ -56,6 +57,11 @@ class Member:
     def ready(self) -> bool:
         """Whether the node has come up."""
         return self.phase == "ready"
+
+    @property
+    def has_ring(self) -> bool:
+        """Whether corosync has a ring, and ssid has joined the group."""
+        return bool(self.ring) and self.phase not in {"booting", "init"}
 
     def explain_end(self, status: int, uml_log: Path) -> str:
         """Return why the node ended unexpectedly; `status` is the kernel's exit status."""

@@ -18,7 +18,6 @@ from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
 from ssi.common.half import STORAGE_NODES
 from ssi.common.hostmessages import (
-    AddJournals,
     Died,
     Director,
     Dying,
@@ -36,19 +35,22 @@ from ssi.common.hostmessages import (
     RingChanged,
     StreamMark,
     Trouble,
+    Unmounted,
 )
-from ssi.common.nodes import fold_nodes
+from ssi.common.nodes import FEW, fold_nodes
 from ssi.common.tagged import Dispatcher, Tagged
 from ssi.common.wire import Message
 from ssi.host.cluster.cpus import Cpus
 from ssi.host.cluster.detection import Detection
 from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.fencing import Fencing
+from ssi.host.cluster.journals import Journals
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
-from ssi.host.cluster.member import Member, explain_panic, read_tail
+from ssi.host.cluster.member import Member
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.cluster.starting import Starting
 from ssi.host.cluster.streamline import StreamLine
 from ssi.host.cluster.suspects import Suspects
 from ssi.host.disk import PRIVATE, make_blank
@@ -61,11 +63,6 @@ from ssi.host.uml.node import VirtualNode, run_node
 
 logger = logging.getLogger(__name__)
 
-BATCH = 8
-"""Nodes started at once; more join in turns, as each join makes all others work."""
-
-BOOT_S = 60.0
-BOOT_EACH_S = 6.0
 STOPPING_S = 60.0
 DRAIN_S = 1.0
 
@@ -107,10 +104,10 @@ class Supervisor:
         self.notes: list[str] = []
         """Notes on missing features, for the user who starts the cluster."""
         self._runs = 0
-        self._making_journals = self._stopping = False
+        self._stopping = False
         self._rebooting: set[int] = set()
         """Nodes that have left for a reboot, and restart when all nodes have left."""
-        self._without_journal: set[int] = set()
+        self.journals = Journals(self.members)
         self._deaths: dict[int, Died] = {}
         """The message that announced the last death of each node."""
         self._reports: list[Report] = []
@@ -122,12 +119,13 @@ class Supervisor:
         self.dispatcher.on(RingChanged, self._on_ring)
         self.dispatcher.on(Membership, self._on_membership)
         self.dispatcher.on(Going, self._on_going)
+        self.dispatcher.on(Unmounted, self._on_unmounted)
         self.dispatcher.on(Trouble, self._on_trouble)
         self.dispatcher.on(Dying, self._on_dying)
-        self.dispatcher.on(NeedJournal, self._on_no_journal)
+        self.dispatcher.on(NeedJournal, self.journals.on_need)
         self.dispatcher.on(Director, self._on_director)
         self.dispatcher.on(Heartbeat, self._on_heartbeat)
-        self.dispatcher.on(JournalsAdded, lambda *_: self._retry_mounts())
+        self.dispatcher.on(JournalsAdded, self._on_journals)
         self.dispatcher.on(Heard, self._detection.on_heard)
         self.dispatcher.on(StreamMark, lambda at, member: member.streams.begin(at.mark.encode()))
 
@@ -151,47 +149,27 @@ class Supervisor:
 
     # -- nodes ---------------------------------------------------------------------------------
 
-    async def start(self, nodes: Iterable[int], report: Report, *, beside: int = 0) -> None:
-        """Start `nodes` that are not up; return when all are ready. On failure none is left.
+    async def start(self, nodes: Iterable[int], report: Report, *, beside: int = 0) -> list[int]:
+        """Start `nodes` that are not up; return the nodes that could not join a large cluster.
 
-        `beside` counts other nodes that boot at the same time. Raises NodeLost or TimedOut.
+        `beside` counts other nodes that boot at the same time. Any other failure raises NodeLost
+        or TimedOut, and leaves none of the nodes.
         """
-        wanted = sorted(set(nodes) - self.members.keys())
+        wanted = sorted(set(nodes) - self.members.keys() - self.switch.apart)
         self._reports.append(report)
         try:
-            for first in range(0, len(wanted), BATCH):
-                await self._start_batch(wanted[first : first + BATCH], beside)
+            failures = await Starting(self, wanted, beside).run()
         except BaseException:
             await self.crash(wanted)
             raise
         finally:
             self._reports.remove(report)
+        for node, error in sorted(failures.items()):
+            self._note_loss(node, f"the node did not come up: {error}")
+        return sorted(failures)
 
-    async def _start_batch(self, nodes: list[int], beside: int) -> None:
-        timeout_s = BOOT_S + BOOT_EACH_S * (len(self.members) + len(nodes) + beside)
-        # Wait for all boots, or a failed boot would leave another node half started.
-        booted = await asyncio.gather(
-            *(self._boot(node, timeout_s) for node in nodes), return_exceptions=True
-        )
-        started: list[Member] = []
-        for outcome in booted:
-            if isinstance(outcome, BaseException):
-                raise outcome
-            started.append(outcome)
-
-        def is_well(member: Member) -> bool:
-            # Other nodes may wait for a troubled node that holds the lock of the first mount.
-            return self._is_alive(member) and not member.trouble
-
-        def all_up_or_one_lost() -> bool:
-            return not all(map(is_well, started)) or all(member.ready for member in started)
-
-        await self.changes.wait_within(timeout_s, all_up_or_one_lost)
-        # Check first the nodes that caused a failure.
-        for member in sorted(started, key=is_well):
-            self._check_up(member, timeout_s)
-
-    def _is_alive(self, member: Member) -> bool:
+    def is_alive(self, member: Member) -> bool:
+        """Return whether this boot of a node runs."""
         return self.members.get(member.number) is member
 
     async def _wait_noticed(self, node: int, timeout_s: float) -> None:
@@ -205,28 +183,11 @@ class Supervisor:
                 "it had died", hint="do these nodes hang? `ssi ls -v` shows their rings",
             )  # fmt: skip
 
-    def _check_up(self, member: Member, timeout_s: float) -> None:
-        node = member.number
-        reason = member.why or explain_panic(member.virtual.panic)
-        reason = reason or read_tail(self.place.console_log(node))
-        reason = reason or read_tail(self.place.uml_log(node))
-        logs = f"the node's logs are {self.place.logs}/node{node}.*"
-        if not self._is_alive(member):
-            raise NodeLost(f"node{node} died while it booted: {reason}", hint=logs)
-        if member.trouble:
-            raise SsiError(f"node{node}: {member.trouble}", hint=logs)
-        if not member.ready:
-            waits = "" if member.phase != "ring" else (
-                f": the node sees {fold_nodes(member.ring)} and waits for a node that has the root"
-            )  # fmt: skip
-            raise TimedOut(
-                f"node{node} was not up after {timeout_s:.0f} s, but in phase "
-                f"{member.phase!r}{waits}", hint=logs,
-            )  # fmt: skip
-
-    async def _boot(self, node: int, timeout_s: float) -> Member:
+    async def boot(self, node: int, timeout_s: float) -> Member:
         """Start the kernel of `node`; return when it runs."""
         await self._wait_noticed(node, timeout_s)
+        if self._stopping:
+            raise SsiError(f"node{node} cannot start: the cluster stops")
         make_blank(self.place.swap(node), self.spec.swap_mib << 20)
         self.place.swap(node).chmod(PRIVATE)
         for log in (self.place.console_log(node), self.place.uml_log(node)):
@@ -283,7 +244,7 @@ class Supervisor:
                 running.set_exception(problem)
         finally:
             await self.switch.detach(node)
-            if member is not None and self._is_alive(member):
+            if member is not None and self.is_alive(member):
                 self._remove(member, status)
 
     def _disk_of(self, node: int) -> Path | None:
@@ -339,7 +300,8 @@ class Supervisor:
         self._arbiter.died(member.number)
         self._detection.died(member.number)
         self._give_orders()
-        self._retry_mounts()
+        self.journals.retry(member)
+        self._switch_off()
         self._send_all(ExpectedVotes(self._arbiter.expected_votes))
         if member.boot:
             self._deaths[member.number] = Died(member.number, member.boot, member.phase == "left")
@@ -363,18 +325,18 @@ class Supervisor:
     async def _reboot(self, nodes: list[int]) -> None:
         logger.info("reboot: starting node %s", fold_nodes(nodes))
         self._deaths.clear()
-        turns = asyncio.Semaphore(BATCH)
 
-        async def start_alone(node: int) -> None:
-            """A node that fails takes no other node along."""
+        async def start_some(some: list[int]) -> None:
             try:
-                async with turns:
-                    if not self._stopping:
-                        await self.start([node], lambda *_: None, beside=len(nodes) - 1)
+                if not self._stopping:
+                    await self.start(some, lambda *_: None, beside=len(nodes) - len(some))
             except SsiError as error:
-                self._note_loss(node, f"the node did not come up again: {error}")
+                for node in some:
+                    self._note_loss(node, f"the node did not come up again: {error}")
 
-        await asyncio.gather(*map(start_alone, nodes))
+        # A node that fails takes no other node along.
+        await asyncio.gather(*(start_some([node]) for node in nodes[:FEW]))
+        await start_some(nodes[FEW:])
         if not self.members:
             self.finished.set()
 
@@ -389,7 +351,7 @@ class Supervisor:
                 victim.why = why
             self._arbiter.condemned(victim.number)
         await asyncio.gather(*(victim.virtual.process.kill() for victim in victims))
-        await self.changes.wait_for(lambda: not any(map(self._is_alive, victims)))
+        await self.changes.wait_for(lambda: not any(map(self.is_alive, victims)))
 
     async def stop(self, *, timeout_s: float) -> list[int]:
         """Order all nodes to leave in order; kill and return the nodes that miss the deadline."""
@@ -399,8 +361,8 @@ class Supervisor:
             # init may be running its shutdown entries, which have their own time limit.
             stopping = any(member.phase == "stopping" for member in self.members.values())
             await self.changes.wait_within(STOPPING_S if stopping else 0, lambda: not self.members)
-        late = sorted(self.members)
-        await self.crash(late)
+        late = sorted(node for node, member in self.members.items() if not member.is_unmounted)
+        await self.crash(list(self.members))
         return late
 
     async def apply_faults(self, faults: Faults) -> None:
@@ -480,6 +442,16 @@ class Supervisor:
     def _on_going(self, going: Going, member: Member) -> None:
         member.going = going.how[:20]
 
+    def _on_unmounted(self, _: Unmounted, member: Member) -> None:
+        member.is_unmounted = True
+        self._switch_off()
+
+    def _switch_off(self) -> None:
+        """End a large cluster's nodes at once, when none has the root any more."""
+        members = self.members.values()
+        if all(one.is_unmounted for one in members) and any(one.why is None for one in members):
+            self._group.create_task(self.crash(list(self.members)))
+
     def _on_trouble(self, trouble: Trouble, member: Member) -> None:
         member.trouble = trouble.text[:400]
         logger.warning("node%d: %s", member.number, member.trouble)
@@ -505,21 +477,9 @@ class Supervisor:
         self._group.create_task(self.switch.direct(member.number))
         self._group.create_task(self.publishing.serve(addresses))
 
-    def _on_no_journal(self, _: NeedJournal, member: Member) -> None:
-        """Ask a mounted node to add journals for all; concurrent requests would add too many."""
-        mounted = [m for m in self.members.values() if m.phase in {"mounted", "ready"}]
-        self._without_journal.add(member.number)
-        if mounted and not self._making_journals:
-            self._making_journals = True
-            wanted = AddJournals(len(self.members))
-            min(mounted, key=lambda m: m.number).virtual.line.post(wanted)
-
-    def _retry_mounts(self) -> None:
-        """Order nodes without a journal to retry; a node has added journals, or died trying."""
-        self._making_journals = False
-        for node in self._without_journal & self.members.keys():
-            self.members[node].virtual.line.post(AddJournals(0))
-        self._without_journal.clear()
+    def _on_journals(self, _: JournalsAdded, member: Member) -> None:
+        self.journals.retry(member)
+        self.changes.notify()
 
     def _give_orders(self) -> None:
         for node, order in self._arbiter.orders():

@@ -11,7 +11,7 @@ import os
 import socket
 import struct
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from typing import Self
 
 from ssi.common.addresses import pack
@@ -91,6 +91,10 @@ class Switch:
         self._changes = Changes()
         self._lost: SwitchLost | None = None
         self._ports: set[Port] = set()
+        self._faults = Faults()
+        self._drafting = asyncio.Lock()
+        self.apart: set[int] = set()
+        """The nodes that reach no other node, whatever the faults."""
 
     @classmethod
     @contextlib.asynccontextmanager
@@ -177,9 +181,27 @@ class Switch:
 
     async def apply(self, faults: Faults) -> None:
         """Replace the current faults with `faults`, all at once."""
+        self._faults = faults
+        async with self._drafting:
+            await self._send_faults(self._faults)
+
+    @contextlib.asynccontextmanager
+    async def keeping_apart(self, nodes: Collection[int]) -> AsyncIterator[None]:
+        """Cut each of `nodes` off during the block."""
+        self.apart.update(nodes)
+        try:
+            await self.apply(self._faults)
+            yield
+        finally:
+            self.apart.difference_update(nodes)
+            await self.apply(self._faults)
+
+    async def _send_faults(self, faults: Faults) -> None:
+        sides = [set(group) - self.apart for group in faults.groups]
+        groups = [*filter(None, sides), *({node} for node in self.apart)]
         nowhere = Port(PortKind.NODE, 0)
         await self._ask(_CLEAR, nowhere)
-        for number, group in enumerate(faults.groups, start=1):
+        for number, group in enumerate(groups, start=1):
             for node in group:
                 await self._ask(_GROUP, Port(PortKind.NODE, node), number)
         # ALL is (0, 0) and so comes first: the switch overwrites every pair with that fault.

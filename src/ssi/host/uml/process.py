@@ -45,6 +45,10 @@ def read_group(group: int) -> dict[int, list[str]]:
     """Return the fields of /proc/PID/stat behind the name, for each living process in `group`."""
     stats = {}
     for pid in list_processes():
+        # A hundred nodes have thousands of processes, and this call is far cheaper than the file.
+        with contextlib.suppress(OSError):
+            if os.getpgid(pid) != group:
+                continue
         fields = read_proc(pid, "stat").rpartition(")")[2].split()
         if fields and int(fields[2]) == group and fields[0] not in "ZX":
             stats[pid] = fields

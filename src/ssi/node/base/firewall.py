@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """The rules that keep a node's users from the services that trust each packet.
 
-corosync, the DLM, IPVS's sync daemon and the mirror's exports do not ask who sends. Their ports are
-below 1024, so that no user can listen in their place; only the DLM, which never closes its port
-while a user's program runs, has a higher port.
+corosync, the DLM, ssid's receipts, IPVS's sync daemon and the mirror's exports do not ask who
+sends. Their ports are below 1024, so that no user can listen in their place; only the DLM, which
+never closes its port while a user's program runs, has a higher port.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from ssi.node.base.nftables import FIRST, IP_PROTOCOL, equal, judge, load, load_
 HALF_PORT, ROOT_PORT = 331, 332
 """The mirror's exports."""
 IPVS_SYNC = "224.0.0.81", 333
+RECEIPT_PORT = 334
 
 TABLE = "ssi-users"
 _OUTPUT = 3
@@ -29,7 +30,7 @@ _DLM_PORT = 21064
 
 _CLOSED = (
     *((socket.IPPROTO_TCP, _NODES, port) for port in (_DLM_PORT, HALF_PORT, ROOT_PORT)),
-    *((socket.IPPROTO_UDP, _NODES, port) for port in (totem.PORT, totem.PORT - 1)),
+    *((socket.IPPROTO_UDP, _NODES, port) for port in (totem.PORT, totem.PORT - 1, RECEIPT_PORT)),
     (socket.IPPROTO_UDP, MULTICAST, totem.PORT),
     (socket.IPPROTO_UDP, *IPVS_SYNC),
 )

@@ -12,14 +12,21 @@ from typing import TypeVar
 T = TypeVar("T")
 
 STEP_S = 0.02
+LONGEST_STEP_S = 1.0
+
+
+def lengthen(step_s: float) -> float:
+    """Return the pause after `step_s`: polls of many nodes must not starve what they wait for."""
+    return max(step_s, min(1.1 * step_s, LONGEST_STEP_S))
 
 
 async def wait_until(true: Callable[[], bool], *, timeout_s: float, step_s: float = STEP_S) -> bool:
     """Poll until `true()` holds; False if the time is up first."""
     try:
         async with asyncio.timeout(timeout_s):
-            while not true():  # noqa: ASYNC110 - there is no event
+            while not true():
                 await asyncio.sleep(step_s)
+                step_s = lengthen(step_s)
     except TimeoutError:
         return False
     return True

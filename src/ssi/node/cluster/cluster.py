@@ -15,15 +15,28 @@ from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError, TimedOut
 from ssi.common.hostmessages import Died, Membership
-from ssi.common.nodes import fold_nodes
+from ssi.common.nodes import FEW, fold_nodes
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.logs import set_view
 from ssi.node.base.smallfiles import replace_file
+from ssi.node.base.waiting import lengthen
 from ssi.node.cluster.cpg import MAX_MESSAGE, Change, Group
 from ssi.node.cluster.members import Members, retry
+from ssi.node.cluster.pieces import Pieces, split
 from ssi.node.cluster.quorum import CorosyncError
+from ssi.node.cluster.receipts import Receipts
 from ssi.node.cluster.state.operation import Operation
-from ssi.node.cluster.state.replica import Do, GroupMessage, Replica, Snapshot, parse_message
+from ssi.node.cluster.state.replica import (
+    Answer,
+    Do,
+    GroupMessage,
+    Poll,
+    Receipt,
+    Replica,
+    Snapshot,
+    condense,
+    parse_message,
+)
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState, View
 
@@ -33,6 +46,12 @@ GROUP = "ssi"
 SAVED = Path("/run/ssi/state.json")
 BUSY_S = 0.005
 AGAIN_S = 1.0
+PATIENCE_EACH_S = 0.1
+"""For each node of the ring: how long an answer may take before ssid asks all nodes for it."""
+PAUSE_EACH_S = 0.015
+"""For each node of the ring: how long messages gather while many nodes send."""
+TURN_S = 0.5
+"""How long a member leaves the proposal of a death to each lower member."""
 
 OnChange = Callable[[State, State], None]
 
@@ -74,7 +93,15 @@ class Cluster:
         """Nodes that have left us, and whose death is not confirmed."""
         self._dead: dict[int, tuple[str, str]] = {}
         """Each node's last confirmed death: the boot ID, and the cause."""
+        self._saved: Snapshot | None = None
+        self._unsent: list[GroupMessage] = []
+        self._is_dispatching = False
         self._queue: deque[bytes] = deque()
+        self._pieces = Pieces()
+        self._heard_s: dict[int, float] = {}
+        self._receipts: Receipts | None = None
+        self._daemons: frozenset[int] = frozenset()
+        """The members of the group."""
         self._group: Group | None = None
         host.on(Died, self._on_died)
         members.on_facts = self._learn
@@ -93,9 +120,16 @@ class Cluster:
         """Ask again from time to time while the state is not known, until cancelled."""
         while True:
             await self.changes.wait_for(lambda: self.known is None)
-            await asyncio.sleep(AGAIN_S)
-            if self._group:
+            daemons = self._daemons
+            await asyncio.sleep(max(AGAIN_S, self.patience_s))
+            # After a change of the group the replica has just asked.
+            if self._group and daemons == self._daemons and not self._queue:
                 self._take(self._replica.ask_again())
+
+    @property
+    def patience_s(self) -> float:
+        """How long the group may take to answer, at its present size."""
+        return PATIENCE_EACH_S * max(1, len(self._daemons))
 
     async def wait_known(self, *, timeout_s: float | None = None) -> State:
         """Wait until the state is known; return it. Raises TimedOut."""
@@ -113,17 +147,35 @@ class Cluster:
 
     async def join(self) -> None:
         """Join the group of all daemons."""
+        self._receipts = Receipts(self.node, self._on_receipts)
         self._group = await retry(lambda: Group(GROUP, self._on_message, self._on_group_change))
-        asyncio.get_running_loop().add_reader(self._group.fileno(), self._dispatch)
+        self._listen()
         await retry(self._group.join)
         self._learn()
 
+    def _listen(self) -> None:
+        if self._group:
+            asyncio.get_running_loop().add_reader(self._group.fileno(), self._dispatch)
+
     def _dispatch(self) -> None:
         assert self._group
+        self._is_dispatching = True
         try:
             self._group.dispatch()
         except CorosyncError:
             self._part()
+        finally:
+            self._is_dispatching = False
+        self._publish()
+        if self._group is not None and self._is_crowded():
+            loop = asyncio.get_running_loop()
+            loop.remove_reader(self._group.fileno())
+            loop.call_later(PAUSE_EACH_S * len(self._daemons), self._listen)
+
+    def _is_crowded(self) -> bool:
+        """Return whether many nodes propose at once. Each new state costs all services a pass."""
+        since_s = asyncio.get_running_loop().time() - self.patience_s
+        return sum(at_s > since_s for at_s in self._heard_s.values()) > FEW
 
     def _part(self) -> None:
         """Drop the group, as corosync is gone. Members notices the loss too, and acts."""
@@ -139,6 +191,8 @@ class Cluster:
         ))  # fmt: skip
 
     def _on_group_change(self, change: Change) -> None:
+        self._daemons = change.members
+        self._pieces.clear()
         self._lost |= change.lost
         # A node that was away may have continued without this node, or the other way round.
         firm = not change.merged & self._lost
@@ -146,26 +200,49 @@ class Cluster:
             firm = False
         self._take(self._replica.change(change.members, change.left, change.joined, firm=firm))
 
-    def _on_message(self, sender: int, data: bytes) -> None:
+    def _on_message(self, sender: int, piece: bytes) -> None:
+        self._heard_s[sender] = asyncio.get_running_loop().time()
         try:
-            self._take(self._replica.deliver(sender, parse_message(data)))
+            if data := self._pieces.add(sender, piece):
+                self._take(self._replica.deliver(sender, parse_message(data)))
         except ProtocolError as error:
             logger.warning("refused from the group, node%d: %s", sender, error)
 
+    def _on_receipts(self, indexes: dict[int, int]) -> None:
+        for sender, index in indexes.items():
+            self._replica.take_receipt(sender, index)
+        self.changes.notify()
+
     def _take(self, messages: list[GroupMessage]) -> None:
-        """Record the changes that a call of the replica made, and send the replica's messages."""
+        """Record the changes that a call of the replica made, and the replica's messages."""
         known, knew = self._replica.known, self._knew
         self._knew = known
-        if known is not None and known is not knew:
-            replace_file(SAVED, wire.encode(known))
+        self._unsent += messages
+        if known is None and knew is not None:
+            self._save(knew)  # its receipts may be unsent
+        elif known is not None and known is not knew:
             self._settle(known)
             if knew is None:
                 self._repeat()
-                self._report_deaths()
-            self._notify(known.state)
-        for message in messages:
+                for node in self._dead:
+                    self._plan_report(node)
+        if not self._is_dispatching:
+            self._publish()
+
+    def _publish(self) -> None:
+        """Save the state, and send the replica's messages: once for all that came together."""
+        if self._knew:
+            self._save(self._knew)
+        unsent, self._unsent = self._unsent, []
+        for message in condense(unsent):
             self._send(message)
         self.changes.notify()
+
+    def _save(self, known: Snapshot) -> None:
+        if known is not self._saved:
+            self._saved = known
+            replace_file(SAVED, wire.encode(known))
+            self._notify(known.state)
 
     def _notify(self, now: State) -> None:
         before, self._notified = self._notified, now
@@ -185,20 +262,24 @@ class Cluster:
             self._host.send(said)
 
     def _send(self, message: GroupMessage) -> None:
-        if self._group is None:
+        if self._group is None or self._receipts is None:
+            return
+        if isinstance(message, Receipt):
+            if message.to == self.node:
+                self._replica.take_receipt(self.node, message.index)
+            else:
+                self._receipts.send(message)
             return
         data = wire.encode(message)
-        if len(data) > MAX_MESSAGE:
+        pieces = split(data) if isinstance(message, Answer) else [data]
+        if len(pieces[0]) > MAX_MESSAGE:
             logger.error("too large for the group: %.80r", data)
             return
-        seen = b'{"is":"seen"'
-        if data.startswith(seen) and self._queue and self._queue[-1].startswith(seen):
-            self._queue.pop()
-        self._queue.append(data)
-        if len(self._queue) == 1:
+        self._queue += pieces
+        if len(self._queue) == len(pieces):
             self._flush()
 
-    def _flush(self) -> None:
+    def _flush(self, pause_s: float = BUSY_S) -> None:
         while self._queue and self._group:
             try:
                 sent = self._group.send(self._queue[0])
@@ -206,22 +287,29 @@ class Cluster:
                 self._part()
                 return
             if not sent:
-                asyncio.get_running_loop().call_later(BUSY_S, self._flush)
+                asyncio.get_running_loop().call_later(pause_s, self._flush, lengthen(pause_s))
                 return
             self._queue.popleft()
+            pause_s = BUSY_S
 
     def _on_died(self, died: Died) -> None:
-        """Record a death that the host confirms; all members propose it, as any may die next."""
+        """Record a death that the host confirms."""
         cause = "the node has left" if died.left else "the node is dead"
         self._dead[died.node] = (died.boot, cause)
         self._lost.discard(died.node)
-        self._report_deaths()
+        self._plan_report(died.node)
 
-    def _report_deaths(self) -> None:
+    def _plan_report(self, node: int) -> None:
+        """Propose a death after the lower members have had their turns: any may hang or die."""
         view = self.state.view
-        for node, (boot, cause) in self._dead.items():
-            if view.is_alive(node, boot):
-                self.set_state(node, NodeState.KCLEANUP, cause)
+        dead = {one for one, (boot, _) in self._dead.items() if view.boot_of(one) == boot}
+        turn = sum(one < self.node for one in self._replica.seen.keys() - dead)
+        asyncio.get_running_loop().call_later(turn * TURN_S, self._report_death, node)
+
+    def _report_death(self, node: int) -> None:
+        boot, cause = self._dead[node]
+        if self.state.view.is_alive(node, boot):
+            self.set_state(node, NodeState.KCLEANUP, cause)
 
     # -- operations ------------------------------------------------------------------------------
 
@@ -258,13 +346,13 @@ class Cluster:
         result: asyncio.Future[tuple[State, int]] = asyncio.get_running_loop().create_future()
         number = self.propose(operation)
         self._results[number] = result
-        late: set[int] = set()
+        index = -1
         try:
             async with asyncio.timeout(timeout_s):
                 state, index = await result
-                while late := self._ignorant(index):
-                    await self.changes.wait()
+                await self._wait_receipts(index)
         except TimeoutError as error:
+            late = self._ignorant(index)
             raise TimedOut(
                 f"not done within {timeout_s:.0f} s: node {fold_nodes(late or {self.node})} does "
                 "not know of the change", hint="`cluster -v` shows which nodes are up",
@@ -278,7 +366,17 @@ class Cluster:
         await self.wait_known()
         assert self._replica.known
         index = self._replica.known.index
-        await self.changes.wait_for(lambda: not self._ignorant(index))
+        if late := self._ignorant(index):
+            self._send(Poll(frozenset(late), urgent=False))
+            await self._wait_receipts(index)
+
+    async def _wait_receipts(self, index: int) -> None:
+        pause_s = self.patience_s
+        while not await self.changes.wait_within(pause_s, lambda: not self._ignorant(index)):
+            # A daemon outside the group says `seen` at its return.
+            if late := self._ignorant(index) & self._daemons:
+                self._send(Poll(frozenset(late), urgent=True))
+            pause_s *= 2
 
     def _ignorant(self, index: int) -> set[int]:
         """Return the living nodes that have not come as far as `index`."""

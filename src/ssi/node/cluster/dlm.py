@@ -30,7 +30,7 @@ def render_config() -> str:
         "enable_quorum_lockspace=1\n"
         "post_join_delay=0\n"
         "enable_concurrent_fencing=1\n"
-        "device host /sbin/fence_ssi\n" + devices
+        "device host /sbin/queue-fence\n" + devices
     )
 
 
@@ -57,7 +57,7 @@ async def wait_ready(node: int, *, timeout_s: float) -> None:
         return path.exists() and path.read_text().strip() == "1"
 
     if not await wait_until(known, timeout_s=timeout_s):
-        raise TimedOut(f"node{node}: dlm_controld gave the kernel no address")
+        raise TimedOut("dlm_controld gave the kernel no address")
 
 
 def has_lockspace() -> bool:

@@ -25,6 +25,8 @@ SO_RCVBUFFORCE = 33
 BUFFER_BYTES = 2 << 20
 """Each join is charged with a whole frame's buffer, so the default holds only a few joins."""
 JOIN_BYTES = 2048
+HEARD_PAUSES = 3
+"""A node counts as heard for this many of the pauses between its joins."""
 
 Report = Callable[[set[int], set[int]], object]
 """Called with the nodes that are heard, and the nodes that those have given up."""
@@ -66,13 +68,20 @@ def _follow(sent: socket.socket, report: Report) -> None:
         joins.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         joins.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_BYTES)
         joins.bind((MULTICAST, totem.PORT))
+        windows: list[dict[int, bytes]] = []
         while True:
-            heard = _listen(joins)
-            if _has_sent(sent):
+            windows.append(_listen(joins))
+            heard = {node: join for window in windows for node, join in window.items()}
+            # In a large ring, one window is too short to hear each node.
+            pause_s = max(map(totem.find_pause_s, heard.values()), default=0)
+            earlier = int(HEARD_PAUSES * pause_s / LISTEN_S)
+            if not _has_sent(sent):
+                if not heard:
+                    return
+            elif len(windows) > earlier:
                 failed = {node for join in heard.values() for node in totem.list_failed(join)}
                 report(set(heard), failed)
-            elif not heard:
-                return
+            del windows[: max(0, len(windows) - earlier)]
 
 
 def watch(report: Report) -> None:

@@ -35,7 +35,7 @@ from ssi.node.userland.logs import kernellog
 logger = logging.getLogger(__name__)
 
 COROSYNC_S = 60.0
-DLM_S = 60.0
+DLM_S, DLM_TOKENS = 40.0, 10
 
 
 STARTS = Path("/run/ssid.starts")
@@ -94,7 +94,8 @@ class Boot:
             # The host alone decides which nodes may mount: see docs/internals/quorum.md.
             await self._admitted.wait()
             dlm.start_dlm()
-            await dlm.wait_ready(self._settings.node, timeout_s=DLM_S)
+            timeout_s = DLM_S + DLM_TOKENS * self._settings.token_ms / 1000
+            await dlm.wait_ready(self._settings.node, timeout_s=timeout_s)
             self._report("locks")
             await self._mount()
         # A voter must know the state: the voter may soon be the cluster's last node.

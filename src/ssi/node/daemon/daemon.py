@@ -8,6 +8,7 @@ import socket
 from functools import partial
 
 from ssi.common.hostmessages import ConsoleSize, Hello, Key
+from ssi.common.nodes import FEW
 from ssi.node.base import features, health, heap, watchdog
 from ssi.node.base.health import auto_restart
 from ssi.node.base.hostline import HostLine, open_raw, wrap_line
@@ -55,6 +56,12 @@ def _choose_disk(settings: Settings, cluster: Cluster, host: HostLine) -> Disk:
     from ssi.node.services.mirror.service import MirroredDisk  # noqa: PLC0415 - most nodes need not load it
 
     return MirroredDisk(settings, cluster, host)
+
+
+def _count_together(cluster: Cluster) -> int:
+    """Return the size of a large cluster that goes down, else 0."""
+    size = len(cluster.state.view.alive)
+    return size if size > FEW and cluster.state.init.is_going_down else 0
 
 
 async def run(  # noqa: PLR0915 - only wiring
@@ -120,7 +127,9 @@ async def run(  # noqa: PLR0915 - only wiring
             # First: the script that ends a service needs /proc.
             await init.close()
             opening.cancel()
-            if await leave(host, how, disk, space.listener) and settings.is_virtual:
+            together = _count_together(cluster) if settings.is_virtual else 0
+            has_left = await leave(host, how, disk, space.listener, together=together)
+            if has_left and settings.is_virtual:
                 power_off()  # a machine's warden first notifies the other machines
 
         for service in (

@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 import signal
 import time
 
 from ssi.common.errors import SsiError
-from ssi.common.hostmessages import Going, PhaseReached, Trouble
+from ssi.common.hostmessages import Going, PhaseReached, Trouble, Unmounted
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.processes import find_process, kill, list_exiting, list_userland
 from ssi.node.base.smallfiles import read_record
@@ -26,6 +27,7 @@ USERS_S = 3.0
 STEP_S = 5.0
 UNMOUNT_S = 20.0
 """A busy node needs seconds to write its data and to give back its locks."""
+UNMOUNT_EACH_S = 2.0
 AGAIN_S = 0.5
 
 PAGES = "ssi-pages"
@@ -79,9 +81,9 @@ async def end_userland() -> None:
         await wait_until(lambda: not _kill_users(), timeout_s=STEP_S)
 
 
-async def _give_up_root() -> bool:
+async def _give_up_root(timeout_s: float) -> bool:
     """Unmount the root, whose last users may still be ending; False if the time is up."""
-    until_s = time.monotonic() + UNMOUNT_S
+    until_s = time.monotonic() + timeout_s
     while True:
         failure = ""
         _kill_users()
@@ -90,17 +92,20 @@ async def _give_up_root() -> bool:
         except SsiError as error:
             failure = str(error)
         if await root.wait_unmounted(timeout_s=AGAIN_S):
-            return await wait_until(lambda: not dlm.has_lockspace(), timeout_s=UNMOUNT_S)
+            return await wait_until(lambda: not dlm.has_lockspace(), timeout_s=timeout_s)
         if time.monotonic() > until_s:
             logger.warning("%s; processes left: %s", failure or "still mounted", _list_users())
             return False
 
 
-async def leave(host: HostLine, how: str, disk: root.Disk, listener: Listener) -> bool:
+async def leave(
+    host: HostLine, how: str, disk: root.Disk, listener: Listener, *, together: int = 0
+) -> bool:
     """Leave the cluster in order; return whether that worked. The host has a deadline of its own.
 
     `how` is the whole cluster's action (state.init.How): for a reboot, the host switches the
-    virtual nodes on again when all have left.
+    virtual nodes on again when all have left. `together` counts the nodes of a large cluster that
+    the host switches off at once: each single leave would cost a new ring.
     """
     host.send(Going(how))
     host.send(PhaseReached("leaving"))
@@ -109,11 +114,15 @@ async def leave(host: HostLine, how: str, disk: root.Disk, listener: Listener) -
     await wait_until(lambda: not _kill_porter(), timeout_s=STEP_S)
     listener.end_calls()  # a killed process may wait for the porter's answer
     segments.remove_all()
-    if not await _give_up_root():
+    unmount_s = UNMOUNT_S + UNMOUNT_EACH_S * together
+    if not await _give_up_root(unmount_s):
         # Leaving the ring with a lockspace would have us fenced; the host's deadline decides.
         host.send(Trouble("the root is still in use"))
         return False
     await disk.close()
+    if together:
+        host.send(Unmounted())
+        await asyncio.sleep(unmount_s)
     if pid := find_process("dlm_controld"):
         kill(pid, signal.SIGTERM)
         await wait_until(lambda: not find_process("dlm_controld"), timeout_s=STEP_S)

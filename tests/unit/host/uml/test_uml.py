@@ -34,7 +34,8 @@ def test_the_command_line_describes_the_node() -> None:
         "con=null", "con0=fd:5,fd:8", "ssl=null", "ssl0=fd:6", "ssl1=fd:9",
         "ssl2=fd:10",
         "mconsole=notify:/r/uml/n11.notify",
-        "seccomp=on", "panic=-1", "noreboot", "quiet", "ssi.node=11", "ssi.token_ms=1000",
+        "seccomp=on", "panic=-1", "noreboot", "quiet",
+        "lpj=30000000", "ssi.node=11", "ssi.token_ms=1000",
     ]  # fmt: skip
 
 

@@ -16,7 +16,7 @@ from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.view import View
 
 MAX_PORTS, ALL_PORTS = 1000, 12_700
-"""Ports of one node, and of all nodes, whose state must fit one message of corosync."""
+"""Ports of one node, and of all nodes: each node saves them at each change."""
 
 PORTS_PER_PATH = 10
 """A node may have one socket in /run for so many ports that it may have."""

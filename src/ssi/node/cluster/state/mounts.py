@@ -14,7 +14,7 @@ from ssi.node.cluster.state.view import NodeState, View
 
 MAX_MOUNTS = 100
 MAX_TEXT = 500
-"""Characters of a field: the whole state must fit one message of corosync."""
+"""Characters of a field: each node saves the whole state at each change."""
 
 Text = Annotated[str, range(MAX_TEXT + 1)]
 

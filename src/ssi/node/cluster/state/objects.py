@@ -53,7 +53,7 @@ _NAMES = {
 }  # fmt: skip
 
 MOST = dict.fromkeys(Table, 2000) | {Table.QUEUE: 1000, Table.HEIR: 64}
-"""Entries at a time: all entries with their homes fit one message of corosync."""
+"""Entries at a time: each node saves all entries at each change."""
 
 FREE_AT_ONCE = {Table.FIFO, Table.GATHERING, Table.TAKER}
 """In these tables a dead node's entry goes to the next node that claims the entry."""

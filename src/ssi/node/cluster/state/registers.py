@@ -16,7 +16,7 @@ from ssi.node.cluster.state.view import View
 
 MAX_REGISTERS = 1000
 MAX_VALUE = 512
-"""Characters: all values with their names fit one message of corosync."""
+"""Characters: each node saves all values at each change."""
 MAX_NUMBER = 2**62
 
 

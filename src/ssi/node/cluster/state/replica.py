@@ -14,19 +14,20 @@ copy. Each ignorant member tells an asking voter how far that copy had come (`ig
 members have answered, and the ring has no other node, the voter that had come furthest begins from
 its copy (`begin`). The first voter of a cluster begins with an empty state.
 
-A member reports how far it has come (`seen`) once that state is saved. An operation that all living
-nodes have seen can no longer be lost while one of these nodes lives.
+A member that has saved an operation gives its sender a receipt, outside the group. An operation
+that all living nodes have saved can no longer be lost while one of these nodes lives. A member that
+misses receipts asks for them (`poll`). A member that has learnt the state tells all (`seen`).
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Annotated
 
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
-from ssi.common.nodes import NodeNumber
+from ssi.common.nodes import FEW, NodeNumber
 from ssi.common.tagged import Tagged
 from ssi.common.wire import Message, Natural, Record
 from ssi.node.cluster.state.operation import Positive, load_operation
@@ -51,6 +52,20 @@ class Seen(GroupMessage, kind="seen"):
     index: Natural
 
 
+class Receipt(GroupMessage, kind="receipt"):
+    """As Seen, but only for the member `to`; may be lost, or overtake the group's messages."""
+
+    to: NodeNumber
+    index: Natural
+
+
+class Poll(GroupMessage, kind="poll"):
+    """The sender wants receipts from `nodes`; if `urgent`, as messages of the group."""
+
+    nodes: frozenset[NodeNumber]
+    urgent: bool
+
+
 class Ask(GroupMessage, kind="ask"):
     """The sender does not know the state; `urgent` if no member has answered in time."""
 
@@ -60,10 +75,10 @@ class Ask(GroupMessage, kind="ask"):
 
 
 class Answer(GroupMessage, kind="state"):
-    """Each member's progress, and a snapshot that only the member `to` loads."""
+    """Each member's progress, and a snapshot that only the askers load."""
 
-    to: NodeNumber
-    serial: Positive
+    to: Mapping[NodeNumber, Positive]
+    """The number of each asker's request."""
     seen: Mapping[NodeNumber, Natural]
     known: Message
 
@@ -90,6 +105,22 @@ def parse_message(data: bytes) -> GroupMessage:
     """Return the message in `data`, or raise ProtocolError."""
     message = wire.decode(data)
     return wire.load(_KINDS[wire.get_word(message, "is", _KINDS)], message)
+
+
+def condense(messages: Iterable[GroupMessage]) -> list[GroupMessage]:
+    """Return one member's unsent messages, without those that a later message covers."""
+    kept: dict[object, GroupMessage] = {}
+    askers: dict[int, int] = {}
+    for place, message in enumerate(messages):
+        key: object = type(message) if isinstance(message, Seen | Ask | Answer) else place
+        if isinstance(message, Receipt):
+            key = Receipt, message.to
+        kept.pop(key, None)
+        kept[key] = message
+        if isinstance(message, Answer):
+            askers.update(message.to)
+            kept[key] = Answer(askers, message.seen, message.known)
+    return list(kept.values())
 
 
 class Snapshot(Record):
@@ -166,20 +197,23 @@ class Replica:
 
     def ask_again(self) -> list[GroupMessage]:
         """Return the request to repeat after a delay; no message if all is well."""
-        if self.known or not self._members:
+        if self.known or not self._members or (self._members == {self._me} and not self._voter):
             return []
         return [Ask(self._serial, self._voter, urgent=True)]
 
-    def deliver(self, sender: int, message: GroupMessage) -> list[GroupMessage]:
+    def deliver(self, sender: int, message: GroupMessage) -> list[GroupMessage]:  # noqa: PLR0911
         """Handle the next message in the group's order; return the messages to send."""
         match message:
             case Do():
                 return self._on_operation(sender, message)
             case Seen():
-                self.seen[sender] = message.index
+                self.seen[sender] = max(message.index, self.seen.get(sender, 0))
+            case Poll() if self.known and self._me in message.nodes:
+                index = self.known.index
+                return [Seen(index) if message.urgent else Receipt(sender, index)]
             case Ask():
                 return self._on_ask(sender, message)
-            case Answer() if (message.to, message.serial) == (self._me, self._serial):
+            case Answer() if message.to.get(self._me) == self._serial:
                 return self._on_answer(message)
             case Ignorant() if (message.to, message.serial) == (self._me, self._serial):
                 self._ignorant[sender] = message
@@ -187,6 +221,11 @@ class Replica:
             case Begin():
                 return self._on_begin(sender, message.serial)
         return []
+
+    def take_receipt(self, sender: int, index: int) -> None:
+        """Record a receipt, unless its sender has left or forgotten the state since."""
+        if sender in self.seen:
+            self.seen[sender] = max(index, self.seen[sender])
 
     # -- asking ----------------------------------------------------------------------------------
 
@@ -205,9 +244,9 @@ class Replica:
         if joiner != self._me:
             self.seen.pop(joiner, None)
         if self.known:
-            # An urgent request was not answered in time: `lowest` may name the wrong member.
-            lowest = min(self.seen.keys() | {self._me})
-            mine = joiner != self._me and (ask.urgent or lowest == self._me)
+            # An urgent request was not answered in time: the lowest member may hang.
+            lower = sum(node < self._me for node in self.seen)
+            mine = joiner != self._me and lower < (FEW if ask.urgent else 1)
             return [self._answer(joiner, ask.serial)] if mine else []
         self._askers[joiner] = ask.serial
         index = self._saved.index if self._saved else -1
@@ -215,7 +254,7 @@ class Replica:
 
     def _answer(self, joiner: int, serial: int) -> Answer:
         assert self.known
-        return Answer(joiner, serial, self.seen, vars(self.known))
+        return Answer({joiner: serial}, dict(self.seen), vars(self.known))
 
     def _on_answer(self, answer: Answer) -> list[GroupMessage]:
         if self.known:
@@ -267,4 +306,4 @@ class Replica:
             self._since.append((sender, message))
             return []
         self.known = self.known.apply(sender, message)
-        return [Seen(self.known.index)]
+        return [Receipt(sender, self.known.index)]

@@ -329,7 +329,9 @@ class ClusterAddress:
                 or now.addresses is not state.addresses
             )
 
-        await self._cluster.changes.wait_within(WEIGH_S, is_news)
+        is_director = self._cluster.state.view.init_node == self._cluster.node
+        pause_s = WEIGH_S * (SLOWER if REST and not is_director else 1)
+        await self._cluster.changes.wait_within(pause_s, is_news)
 
     async def _take_role(self, state: State) -> None:
         """Receive for all addresses if this is the director, for none if not."""

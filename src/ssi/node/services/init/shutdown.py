@@ -162,9 +162,9 @@ class ShutdownDriver:
         if not self._cluster.state.init.is_going_down:
             shutdown = Shutdown(How.POWEROFF, time.time(), "the host", "", Phase.STOPPING)
             self._cluster.propose(SetShutdown(shutdown))
-        changes = self._cluster.changes
-        if not await changes.wait_within(AGREE_S, lambda: self._cluster.state.init.is_going_down):
-            logger.warning("nothing is agreed on in %.0f s: this node leaves by itself", AGREE_S)
+        changes, agree_s = self._cluster.changes, AGREE_S + self._cluster.patience_s
+        if not await changes.wait_within(agree_s, lambda: self._cluster.state.init.is_going_down):
+            logger.warning("nothing is agreed on in %.0f s: this node leaves by itself", agree_s)
         elif not await changes.wait_within(STOPPING_S + AGREE_S, self._leaves):
             logger.warning("the other nodes do not go on: this node leaves by itself")
 

@@ -12,7 +12,16 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, decode, encode
-from ssi.node.cluster.state.replica import Do, GroupMessage, Replica, Snapshot, parse_message
+from ssi.node.cluster.state.replica import (
+    Do,
+    GroupMessage,
+    Poll,
+    Receipt,
+    Replica,
+    Snapshot,
+    condense,
+    parse_message,
+)
 from ssi.node.cluster.state.timeline import RecordMove
 
 MOST = 5
@@ -50,6 +59,8 @@ class Cluster(RuleBasedStateMachine):
         super().__init__()
         self.nodes: dict[int, Node] = {}
         self.acknowledged: list[int] = []
+        self.receipts: list[tuple[int, Receipt]] = []
+        self.delivered = 0
         self.numbers = 0
         self.runs = 0
 
@@ -58,7 +69,25 @@ class Cluster(RuleBasedStateMachine):
         return {n: node.replica for n, node in self.nodes.items() if node.replica}
 
     def send(self, node: int, messages: list[GroupMessage]) -> None:
-        self.nodes[node].sent += map(encode, messages)
+        for message in messages:
+            if isinstance(message, Receipt):
+                self.receipts.append((node, message))
+            else:
+                self.nodes[node].sent.append(encode(message))
+
+    @rule()
+    def condense(self) -> None:
+        for node in self.nodes.values():
+            node.sent = [*map(encode, condense(map(parse_message, node.sent)))]
+
+    @precondition(lambda self: self.receipts)
+    @rule(data=st.data())
+    def carry_receipts(self, data: st.DataObject) -> None:
+        """Receipts come late, twice, in any order, or never."""
+        for sender, receipt in data.draw(st.lists(st.sampled_from(self.receipts))):
+            if receipt.to in self.group:
+                self.group[receipt.to].take_receipt(sender, receipt.index)
+        self.acknowledge()
 
     def change(
         self, joined: frozenset[int] = frozenset(), left: frozenset[int] = frozenset(),
@@ -136,6 +165,7 @@ class Cluster(RuleBasedStateMachine):
         if voted and not any(node.voter for node in self.nodes.values()):
             self.nodes.clear()  # the state is lost with the voters; the rest is not tried here
             self.acknowledged.clear()
+            self.receipts.clear()
         self.change(left=frozenset(lost), lost=True)
 
     @precondition(lambda self: self.group)
@@ -179,6 +209,7 @@ class Cluster(RuleBasedStateMachine):
 
     def deliver_from(self, sender: int) -> None:
         message = parse_message(self.nodes[sender].sent.pop(0))
+        self.delivered += 1
         for n, replica in self.group.items():
             self.send(n, replica.deliver(sender, message))
             self.keep(n)
@@ -211,6 +242,8 @@ class Cluster(RuleBasedStateMachine):
             self.deliver_all()
             for n, replica in self.group.items():
                 self.send(n, replica.ask_again())
+        self.send(min(self.group), [Poll(frozenset(self.nodes), urgent=True)])
+        self.deliver_all()
         assert all(replica.known for replica in self.group.values())
         assert not any(node.outstanding for node in self.nodes.values())
 
@@ -257,6 +290,31 @@ def test_the_member_with_the_highest_index_begins(last: int) -> None:
     cluster.start_daemon(last)
     cluster.deliver_all()
     assert [r.known and list_done(r.known) for r in cluster.group.values()] == [[1], [1]]
+
+
+def test_a_hundred_joiners_get_one_answer_and_an_operation_is_one_message() -> None:
+    cluster = Cluster()
+    cluster.nodes = {n: Node(voter=n == 1) for n in range(1, 102)}
+    cluster.start_daemon(1)
+    cluster.learn(founder=1)
+    cluster.deliver_all()
+    for n in range(2, 102):
+        cluster.start_daemon(n)
+    cluster.condense()
+    for n in range(2, 102):
+        cluster.deliver_from(n)
+    cluster.condense()
+    assert sum(len(node.sent) for node in cluster.nodes.values()) == 1
+    cluster.deliver_all()
+
+    cluster.delivered = 0
+    cluster.operate_on(50)
+    cluster.deliver_all()
+    for sender, receipt in cluster.receipts:
+        assert not cluster.acknowledged
+        cluster.group[receipt.to].take_receipt(sender, receipt.index)
+        cluster.acknowledge()
+    assert (cluster.delivered, len(cluster.receipts), cluster.acknowledged) == (1, 101, [1])
 
 
 def test_a_joiner_skips_an_invalid_operation_as_the_others_do() -> None:

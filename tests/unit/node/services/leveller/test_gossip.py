@@ -71,3 +71,12 @@ def test_refuses_what_is_no_node() -> None:
     for wrong in wrongs:
         with pytest.raises(ProtocolError):
             wire.load(Rumor, {**good, **wrong})
+
+
+def test_the_news_of_a_resting_node_lasts_longer_also_at_second_hand() -> None:
+    first, second = Gossip(1), Gossip(4)
+    first.put(2, load(0), 0.0, rests=True)
+    first.put(3, load(0), 0.0)
+    second.merge(first.render([2, 3], 0.0), 0.0)
+    assert list(second.list_fresh([2, 3], 2 * limit_age(2))) == [2]
+    assert not second.list_fresh([2, 3], 60.0)

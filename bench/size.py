@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What a cluster costs as it grows: each size beside the first, with default options, in one round.
+
+A node that is lost unasked gives exit status 1.
+"""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import subprocess
+import time
+
+from bench.idle import find_own, read_cpu_s, sum_pss
+from bench.rows import report, say
+from bench.setting import NO_WINDOWS, place_of, running
+from bench.workshop import time_way
+from ssi.host.cluster.client import ask
+from ssi.host.cluster.requests import Remove
+from ssi.host.uml.process import group_members
+from support.clusters import Cluster
+
+SETTLE_S, SETTLE_EACH_S, IDLE_S = 15, 0.5, 16
+CALLS = 3
+WRITE = "echo >>size && sync size"
+
+Figures = dict[tuple[str, str], float]
+"""By name and unit."""
+
+
+def time_verb(cluster: Cluster, *words: str) -> float:
+    """Return the seconds that `ssi` takes; a large cluster would miss the tests' deadline."""
+    began = time.monotonic()
+    environment = cluster.ssi.person.environment
+    done = subprocess.run(["ssi", *words], env=environment, capture_output=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"ssi {' '.join(words)}: {done.stderr.decode()}")
+    return time.monotonic() - began
+
+
+def measure_idle(cluster: Cluster, count: int) -> Figures:
+    """Return the host's cost for each node, with its share of supervisor, switch and passt."""
+    time.sleep(SETTLE_S + SETTLE_EACH_S * count)
+    groups = (group_members(node["pid"]) for node in cluster.nodes().values())
+    pids = [*find_own(cluster), *(pid for group in groups for pid in group)]
+    before = read_cpu_s(pids)
+    time.sleep(IDLE_S)  # the measured interval
+    return {
+        ("idle, share of a core per node", "%"): 100 * (read_cpu_s(pids) - before) / IDLE_S / count,
+        ("idle, PSS per node", "MiB"): sum_pss(pids) / count,
+    }
+
+
+def measure(cluster: Cluster, count: int) -> Figures:
+    """Start the stopped cluster with `count` nodes and a fresh root, measure it, and stop it."""
+    number = str(cluster.number)
+    start_s = time_verb(cluster, "start", str(count), "-c", number, "--fresh", *NO_WINDOWS)
+    figures = {("start, per node", "s"): start_s / count, **measure_idle(cluster, count)}
+    for command in ("onall true", "ps -e", "onnode N true", "clreg set size 1"):
+        way = "bash", command.replace("N", str(count))
+        times = [time_way(cluster, "/", way) for _ in range(CALLS)]
+        figures[f"`{command}`", "ms"] = statistics.median(times)
+    time_way(cluster, "/root", ("bash", WRITE), count)  # the victim has the file's lock
+    began = time.monotonic()
+    ask(place_of(cluster), Remove([count]))
+    time_way(cluster, "/root", ("bash", WRITE))
+    figures["crash, until the next write", "s"] = time.monotonic() - began
+    if len(cluster.nodes()) != count - 1:
+        raise SystemExit(cluster.ssi("ls"))
+    figures["stop", "s"] = time_verb(cluster, "stop", number)
+    return figures
+
+
+def main() -> None:
+    """Measure and report."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 16, 32])
+    first, *others = parser.parse_args().nodes
+    with running(1) as cluster:
+        cluster.ssi("stop", str(cluster.number))
+        baseline = measure(cluster, first)
+        for count in others:
+            say(f"{count} nodes")
+            for (what, unit), value in measure(cluster, count).items():
+                theirs = baseline[what, unit]
+                report(f"{count} nodes: {what}", unit, [value], f"{first} nodes", [theirs])
+
+
+if __name__ == "__main__":
+    main()
