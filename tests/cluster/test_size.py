@@ -69,6 +69,6 @@ def test_a_large_cluster_reboots(ssi):
 def test_one_node_survives_the_crash_of_23(ssi):
     with started(ssi, 24) as cluster:
         cluster.run(24, "sh", "-c", "echo kept >/root/kept; sync /root/kept")
-        cluster.crash(*range(2, 25))
-        assert cluster.run(1, "cat", "/root/kept") == "kept\n"
-        wait_until(lambda: cluster.run(1, "cluster") == "1\n", "node 1 is alone")
+        cluster.crash(1, *range(3, 25))  # node 2 has mounted before node 1 added 8 journals
+        assert cluster.run(2, "cat", "/root/kept") == "kept\n"
+        wait_until(lambda: cluster.run(2, "cluster") == "2\n", "node 2 is alone")

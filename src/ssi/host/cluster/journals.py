@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Each node needs a journal of the root. One node at a time adds journals, or too many arise."""
+"""Each node needs a journal of the root. One node at a time adds journals, or too many arise.
+
+The other mounted nodes then get the same order, by which their kernels learn of the journals.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from ssi.common.hostmessages import AddJournals, NeedJournal
 from ssi.host.cluster.member import Member
@@ -14,30 +17,49 @@ class Journals:
 
     def __init__(self, members: Mapping[int, Member]) -> None:
         self._members = members
-        self._maker: Member | None = None
+        self._ordered: set[int] = set()
+        """The nodes that have yet to answer an order."""
+        self._wanted = 0
+        self._made = 0
         self._waiting: set[int] = set()
 
     @property
     def are_awaited(self) -> bool:
-        """Whether a node is adding journals."""
-        return self._maker is not None and not self._maker.trouble
+        """Whether a node is adding journals, or learning of them."""
+        return any(not self._members[node].trouble for node in self._ordered)
 
     def ask_for(self, count: int) -> None:
         """Have a mounted node add journals until the root has `count`."""
-        mounted = [node for node, one in self._members.items() if one.phase in {"mounted", "ready"}]
-        if mounted and not self._maker:
-            self._maker = self._members[min(mounted)]
-            self._maker.virtual.line.post(AddJournals(count))
+        self._wanted = max(self._wanted, count)
+        self._go_on()
 
     def on_need(self, _: NeedJournal, member: Member) -> None:
         """A node has found no free journal."""
         self._waiting.add(member.number)
         self.ask_for(len(self._members))
 
-    def retry(self, member: Member) -> None:
-        """Order the waiting nodes to mount again: `member` has added journals, or has died."""
-        if member is self._maker:
-            self._maker = None
+    def on_done(self, node: int, made: int = 0) -> None:
+        """A node has seen `made` journals, or its ssid has died."""
+        self._ordered.discard(node)
+        if made > self._made:
+            self._made = made
+            self._order({*self._list_mounted()} - {node}, made)
+        self._go_on()
+
+    def _list_mounted(self) -> list[int]:
+        return sorted(n for n, one in self._members.items() if one.phase in {"mounted", "ready"})
+
+    def _order(self, nodes: Collection[int], count: int) -> None:
+        self._ordered.update(nodes)
+        for node in nodes:
+            self._members[node].virtual.line.post(AddJournals(count))
+
+    def _go_on(self) -> None:
+        if self.are_awaited:
+            return
+        if self._made < self._wanted:
+            self._order(self._list_mounted()[:1], self._wanted)
+            return
         for node in self._waiting & self._members.keys():
             self._members[node].virtual.line.post(AddJournals(0))
         self._waiting.clear()

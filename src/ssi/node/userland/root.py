@@ -139,7 +139,7 @@ async def mount_root(device: str) -> None:
 
 
 async def add_journals(wanted: int) -> None:
-    """Ensure that the mounted root has at least `wanted` journals."""
+    """Ensure that the mounted root has at least `wanted` journals, and this kernel knows them."""
     META.mkdir(exist_ok=True)
     await run("mount", "-t", "gfs2meta", os.fspath(SYSROOT), os.fspath(META))
     try:
@@ -148,6 +148,11 @@ async def add_journals(wanted: int) -> None:
         await run("umount", os.fspath(META))
     if missing > 0:
         await run("gfs2_jadd", "-j", str(missing), "-J", str(JOURNAL_MIB), os.fspath(SYSROOT))
+    for path in GFS2.glob("*/new_journals"):  # a stock kernel lacks the file
+        try:
+            await asyncio.to_thread(path.write_text, "1")
+        except OSError as error:
+            raise SsiError(f"{path}: {error.strerror}") from error
 
 
 async def enter_userland(node: int, life: str) -> None:
