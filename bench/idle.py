@@ -152,7 +152,7 @@ def main() -> None:
     with running(args.nodes, "-m", str(NODE_MIB)) as cluster:
         measure(cluster, [], [], args.seconds)  # the nodes come to rest
         report_memory(cluster)
-        time.sleep(args.seconds)  # CRIU's probe of the kernel ends
+        time.sleep(2 * args.seconds)  # CRIU's probe of the kernel ends, and the nodes rest
         report_cpu(cluster, 5 * args.seconds)
         for _ in count_rounds(args.rounds):
             for name, watching in {

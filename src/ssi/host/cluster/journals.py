@@ -17,8 +17,8 @@ class Journals:
 
     def __init__(self, members: Mapping[int, Member]) -> None:
         self._members = members
-        self._ordered: set[int] = set()
-        """The nodes that have yet to answer an order."""
+        self._ordered: dict[int, int] = {}
+        """The number of journals in each node's unanswered order."""
         self._wanted = 0
         self._made = 0
         self._waiting: set[int] = set()
@@ -38,9 +38,14 @@ class Journals:
         self._waiting.add(member.number)
         self.ask_for(len(self._members))
 
-    def on_done(self, node: int, made: int = 0) -> None:
-        """A node has seen `made` journals, or its ssid has died."""
-        self._ordered.discard(node)
+    def on_lost(self, node: int) -> None:
+        """A node's ssid has ended, and will answer no order."""
+        self._ordered.pop(node, None)
+        self._go_on()
+
+    def on_done(self, node: int) -> None:
+        """A node has carried out its order."""
+        made = self._ordered.pop(node, 0)
         if made > self._made:
             self._made = made
             self._order({*self._list_mounted()} - {node}, made)
@@ -50,8 +55,8 @@ class Journals:
         return sorted(n for n, one in self._members.items() if one.phase in {"mounted", "ready"})
 
     def _order(self, nodes: Collection[int], count: int) -> None:
-        self._ordered.update(nodes)
         for node in nodes:
+            self._ordered[node] = count
             self._members[node].virtual.line.post(AddJournals(count))
 
     def _go_on(self) -> None:

@@ -300,7 +300,7 @@ class Supervisor:
         self._arbiter.died(member.number)
         self._detection.died(member.number)
         self._give_orders()
-        self.journals.on_done(member.number)
+        self.journals.on_lost(member.number)
         self._switch_off()
         self._send_all(ExpectedVotes(self._arbiter.expected_votes))
         if member.boot:
@@ -405,7 +405,7 @@ class Supervisor:
         if hello.restarted:
             logger.warning("node%d: its daemon was restarted", member.number)
             member.health.note_restart(time.monotonic())
-            self.journals.on_done(member.number)
+            self.journals.on_lost(member.number)
             member.streams.lose()
             for order in self._arbiter.standing_orders(member.number):
                 member.virtual.line.post(order.value)
@@ -478,8 +478,8 @@ class Supervisor:
         self._group.create_task(self.switch.direct(member.number))
         self._group.create_task(self.publishing.serve(addresses))
 
-    def _on_journals(self, added: JournalsAdded, member: Member) -> None:
-        self.journals.on_done(member.number, added.made)
+    def _on_journals(self, _: JournalsAdded, member: Member) -> None:
+        self.journals.on_done(member.number)
         self.changes.notify()
 
     def _give_orders(self) -> None:

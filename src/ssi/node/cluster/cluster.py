@@ -93,6 +93,8 @@ class Cluster:
         """Nodes that have left us, and whose death is not confirmed."""
         self._dead: dict[int, tuple[str, str]] = {}
         """Each node's last confirmed death: the boot ID, and the cause."""
+        self._reported: dict[int, str] = {}
+        """The last boot of each node whose death this node has proposed."""
         self._saved: Snapshot | None = None
         self._unsent: list[GroupMessage] = []
         self._is_dispatching = False
@@ -224,8 +226,9 @@ class Cluster:
             self._settle(known)
             if knew is None:
                 self._repeat()
-                for node in self._dead:
-                    self._plan_report(node)
+            if knew is None and self._dead:
+                self._reported.clear()  # this state may lack a death that the former had
+                self._plan_report()
         if not self._is_dispatching:
             self._publish()
 
@@ -297,19 +300,20 @@ class Cluster:
         cause = "the node has left" if died.left else "the node is dead"
         self._dead[died.node] = (died.boot, cause)
         self._lost.discard(died.node)
-        self._plan_report(died.node)
+        self._plan_report()
 
-    def _plan_report(self, node: int) -> None:
-        """Propose a death after the lower members have had their turns: any may hang or die."""
+    def _plan_report(self) -> None:
+        """Propose the deaths after the lower members have had their turns: any may hang or die."""
         view = self.state.view
         dead = {one for one, (boot, _) in self._dead.items() if view.boot_of(one) == boot}
         turn = sum(one < self.node for one in self._replica.seen.keys() - dead)
-        asyncio.get_running_loop().call_later(turn * TURN_S, self._report_death, node)
+        asyncio.get_running_loop().call_later(turn * TURN_S, self._report_deaths)
 
-    def _report_death(self, node: int) -> None:
-        boot, cause = self._dead[node]
-        if self.state.view.is_alive(node, boot):
-            self.set_state(node, NodeState.KCLEANUP, cause)
+    def _report_deaths(self) -> None:
+        for node, (boot, cause) in self._dead.items():
+            if self.state.view.is_alive(node, boot) and self._reported.get(node) != boot:
+                self._reported[node] = boot
+                self.set_state(node, NodeState.KCLEANUP, cause)
 
     # -- operations ------------------------------------------------------------------------------
 
