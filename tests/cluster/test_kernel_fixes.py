@@ -32,6 +32,11 @@ ON_GFS2 = (
     "dlm-plock-first",
 )
 
+APART = ("unshare", "--map-current-user") if os.getuid() else (
+    "setpriv", "--reuid=65533", "--inh-caps=+dac_override", "--ambient-caps=+dac_override",
+)  # fmt: skip
+"""Runs a command whose processes are counted apart from the tests'. No limit holds for root."""
+
 
 def compile_case(name: str, directory: Path) -> bytes:
     native.compile_program(CASES / f"{name}.c", directory / name, ["-static"])
@@ -52,8 +57,8 @@ def booted(kernel: Path, init: bytes, directory: Path) -> Iterator[subprocess.Po
     words = ["initrd=initrd", f"uml_dir={directory}", "con=null", "con0=fd:0,fd:1", "seccomp=on"]
     # uml-fork-refused needs the limit.
     with subprocess.Popen(
-        ["prlimit", "--nofile=64", kernel, *words, "quiet"], cwd=directory, stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE, bufsize=0, start_new_session=True,
+        [*APART, "prlimit", "--nproc=64", kernel, *words, "quiet"], cwd=directory,
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, start_new_session=True,
     ) as process:  # fmt: skip
         try:
             yield process

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
-/* The kernel survives forks that the host refuses. Run as init, with seccomp=on and `ulimit -n 64` on the host. */
+/* The kernel survives forks that the host refuses. Run as init, with seccomp=on and room for 64 processes on the host. */
 #include <err.h>
 #include <signal.h>
 #include <stdio.h>
