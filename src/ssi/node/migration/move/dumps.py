@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from ssi.node.base import faults
-from ssi.node.base.processes import URGENT, find_start, read_status, reap
+from ssi.node.base.processes import URGENT, find_start, is_ending, read_status, reap
 from ssi.node.base.waiting import wait_until
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
@@ -173,7 +173,7 @@ class Dumps:
     def load(self, pid: int, mode: TransferMode = TransferMode.BY_CRIU) -> Dump:
         """Have CRIU be loaded, and do nothing to a process yet; raises ProcessLookupError."""
         start_time = find_start(pid)
-        if not start_time:
+        if not start_time and is_ending(pid):  # PID 1 may begin in the first tick
             raise ProcessLookupError(pid)
         move = secrets.token_hex(8)
         directory = DIRECTORY / move
