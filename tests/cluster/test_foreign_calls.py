@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from support.clusters import CPUS, Cluster, kill_daemon, wait_until
 from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses
@@ -188,7 +188,8 @@ def test_nobody_has_attributes(trio: Cluster) -> None:
 
 
 def test_a_thread_elsewhere(trio: Cluster, alices: Target) -> None:
-    words = ("raw(200, pid, 0)", "raw(200, pid, 99)", "os.sched_getaffinity(pid) == {0}",
+    words = ("raw(200, pid, 0)", "raw(200, pid, 99)",
+             f"os.sched_getaffinity(pid) == set(range({CPUS}))",
              "os.sched_setscheduler(pid, 3, param(0))", "os.sched_getscheduler(pid)",
              "raw(200, pid, signal.SIGUSR2)")  # fmt: skip
     assert calls(trio, 1, BOB, alices.thread, words[0], words[3]) == ["EPERM", "EPERM"]

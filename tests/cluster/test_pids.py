@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import Cluster
+from support.clusters import Cluster, wait_until
 from support.programs import install
 
 pytestmark = pytest.mark.long
@@ -27,6 +27,7 @@ def test_pids_are_of_their_node_however_often_they_begin_again(
 
 
 def test_what_is_started_by_anybody_is_in_the_range(trio: Cluster) -> None:
+    wait_until(lambda: trio.try_run(1, "pgrep", "-cx", "agetty").out == "3\n", "the gettys run")
     for node in (1, 2, 3):
         started = {
             "by the host": trio.run(node, "sh", "-c", "echo $$"),

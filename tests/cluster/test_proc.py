@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from support.clusters import CPUS, Cluster, kill_daemon, wait_until
 
 pytestmark = pytest.mark.reuses
 
@@ -225,8 +225,8 @@ def test_the_whole_cluster_and_the_opt_out(trio: Cluster, alices: Target) -> Non
         return int(trio.run(node, *words))
 
     local = "SSI_PROC=local"
-    assert count(1, "stat", "^cpu[0-9]") == 3
-    assert count(1, "stat", "^cpu[0-9]", local) == 1
+    assert count(1, "stat", "^cpu[0-9]") == 3 * int(CPUS)
+    assert count(1, "stat", "^cpu[0-9]", local) == int(CPUS)
     amounts = [
         int(
             trio.run(1, "env", *setting, "sed", "-n", "s/MemTotal: *//p", "/proc/meminfo").split()[
@@ -249,7 +249,7 @@ SSI_PROC=local nproc
 
 
 def test_all_agree_how_many_cpus_there_are(trio: Cluster) -> None:
-    assert trio.run(2, "sh", "-c", COUNT).split() == ["3", "3", "3", "3", "1"]
+    assert trio.run(2, "sh", "-c", COUNT).split() == 4 * [str(3 * int(CPUS))] + [CPUS]
 
 
 def test_many_read_at_once(trio: Cluster) -> None:
