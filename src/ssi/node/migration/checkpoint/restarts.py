@@ -35,9 +35,10 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.migration.checkpoint import saved as files
 from ssi.node.migration.checkpoint.losses import is_terminal
 from ssi.node.migration.checkpoint.saved import Saved, Source
-from ssi.node.migration.checkpoint.saves import has_rights, read_cpu
+from ssi.node.migration.checkpoint.saves import has_rights
 from ssi.node.migration.criu import criu, rewrite
 from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict, make_criu
+from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.images import edit
 from ssi.node.migration.criu.rewrite import NAME, REGULAR, SIZE, FileType

@@ -24,7 +24,7 @@ from ssi.common.errors import Busy, ProtocolError
 from ssi.common.wire import Natural, Record
 from ssi.node.base.caller import Caller, Pid, read_caller
 from ssi.node.base.processes import read_status
-from ssi.node.base.smallfiles import read_bytes, read_text, write_bytes
+from ssi.node.base.smallfiles import read_bytes, write_bytes
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request, Stream
 from ssi.node.cluster.ics.server import Call
@@ -32,6 +32,7 @@ from ssi.node.migration.checkpoint.losses import find_losses, is_terminal
 from ssi.node.migration.checkpoint.saved import Saved
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import Answer, Verdict
+from ssi.node.migration.criu.cpu import read_cpu
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files import unlinked
 from ssi.node.migration.files.belongings import Belongings
@@ -77,11 +78,6 @@ def check_owner(pid: int, caller: Caller) -> None:
 def has_rights(fields: dict[str, list[str]]) -> bool:
     """Return whether a process has capabilities, by its status."""
     return any(int(fields[name][0], 16) for name in _CAPABILITIES)
-
-
-def read_cpu() -> list[str]:
-    lines = (line.partition(":") for line in read_text("/proc/cpuinfo").splitlines())
-    return next((words.split() for name, _, words in lines if name.strip() == "flags"), [])
 
 
 class ListSaveObstacles(ListObstacles, kind="save-obstacles"):

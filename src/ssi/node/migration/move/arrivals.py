@@ -26,6 +26,7 @@ from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu import criu, rewrite
 from ssi.node.migration.criu.barrier import Answer, Barrier, Question, Verdict
+from ssi.node.migration.criu.cpu import check_instructions
 from ssi.node.migration.criu.criu import TransferMode
 from ssi.node.migration.criu.watched import Watched
 from ssi.node.migration.files.locks import Locks, end_takers
@@ -119,6 +120,7 @@ class Arrivals:
         await self._reception.ready.wait()
         self._rpc.check_stays()
         await criu.learn_kernel()
+        check_instructions(request.instructions, call.node, self._rpc.node)
         lazy = request.mode == TransferMode.LATER
         capacity.check(request.pages, self._pagers.count_missing(), lazy=lazy)
         directory = capacity.make(move)

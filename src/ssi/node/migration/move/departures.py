@@ -23,6 +23,7 @@ from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.cluster.ics.server import Call
+from ssi.node.migration.criu.cpu import list_instructions
 from ssi.node.migration.criu.criu import CannotMove, Changed, TransferMode
 from ssi.node.migration.criu.watched import STILL_S, Fate, wait_first
 from ssi.node.migration.memory import pagers
@@ -255,8 +256,9 @@ class Departures:
         """Announce the process to the target; yield the ICS call and a connection for bytes."""
         pid = departure.pid
         request = messages.Arrive(
-            departure.move, pid, departure.dump.mode, pagers.count_pages(pid), pagers.count_own(pid)
-        )
+            departure.move, pid, departure.dump.mode, pagers.count_pages(pid),
+            pagers.count_own(pid), tuple(list_instructions()),
+        )  # fmt: skip
         async with self._ics.call(departure.target, request) as stream:
             expected = await stream.receive(messages.Expected)
             if expected is None:

@@ -36,6 +36,8 @@ class Arrive(Request[None], kind="arrive"):
     pages: Natural
     own: Natural
     """The pages that belong to no file."""
+    instructions: tuple[str, ...] = ()
+    """Flags of the source's CPU."""
 
 
 class Expected(Record):

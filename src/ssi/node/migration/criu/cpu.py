@@ -1,0 +1,35 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The CPU's features. A program chooses its instructions once, at its start."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable
+
+from ssi.node.base.smallfiles import read_text
+from ssi.node.migration.criu.criu import CannotMove
+
+INSTRUCTIONS = (
+    "abm", "adx", "aes", "amx", "avx", "bmi", "f16c", "fma", "gfni", "movbe", "pclmul", "popcnt",
+    "rdrand", "rdseed", "rtm", "sha_ni", "sse", "ssse", "vaes", "vpclmul", "xsave",
+)  # fmt: skip
+"""The beginnings of the flags that matter to programs; the others vary with a host's kernel."""
+
+
+def read_cpu() -> list[str]:
+    """Return all flags of this node's CPU."""
+    lines = (line.partition(":") for line in read_text("/proc/cpuinfo").splitlines())
+    return next((words.split() for name, _, words in lines if name.strip() == "flags"), [])
+
+
+@functools.cache
+def list_instructions() -> list[str]:
+    """Return the flags of the instructions that this node's programs may use."""
+    return [flag for flag in read_cpu() if flag.startswith(INSTRUCTIONS)]
+
+
+def check_instructions(flags: Iterable[str], source: int, target: int) -> None:
+    """Raise CannotMove if a process of `source` would meet an illegal instruction here."""
+    if missing := set(flags).difference(list_instructions()):
+        words = " ".join(sorted(missing)[:5])
+        raise CannotMove(f"the CPU of node{target} lacks features that node{source} has: {words}")
