@@ -23,22 +23,25 @@ SEED ?= 1
 # The soak test sees a slow leak only after an hour.
 MINUTES ?= 65
 DISKS ?= 1
+NODES ?= 3
+HOSTS ?= 1
 LINKS := ssi-start ssi-add ssi-rm ssi-stop ssi-ls
 LIBRARY := $(PREFIX)/lib/ssi
 # -P keeps the directory one happens to be in off the module path.
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages demo check check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
+.PHONY: setup packages demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
 	@echo 'make setup          install the Debian and Python packages that are missing'
 	@echo 'make check          linters and unit tests: seconds'
 	@echo 'make check-cluster  tests that boot virtual nodes'
+	@echo 'make check-hosts    tests with nodes on other hosts, which are namespaces; for root'
 	@echo 'make check-machines tests that install two machines in QEMU; for root'
 	@echo 'make check-slow     many nodes, long series of faults, the packages'
-	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS)'
+	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS)'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench'
 	@echo 'make test           everything, from setting up to the last test'
@@ -78,21 +81,28 @@ demo: setup
 check: $(STAMP)
 	$(PYTEST) -m 'not slow' tests/lint tests/unit tests/simulation
 
+check-hosts: ALSO = hosts
+check-hosts: setup
+	bin/ssi build all
+	$(RUN_TESTS) tests/cluster/test_far_hosts.py -m 'not slow'
+
 check-machines: ALSO = machines
 check-machines: setup
 	$(RUN_TESTS) tests/machines -x -m 'not slow'
 
 check-cluster: $(STAMP)
-	$(PYTEST) -m 'cluster and not slow' tests
+	$(PYTEST) -m 'cluster and not slow and not hosts' tests
 
 # Many kernels on few CPUs.
-check-slow: ALSO = machines
+check-slow: ALSO = machines,hosts
 check-slow: setup
 	$(PYTEST) -m slow tests
 
+soak: ALSO = $(if $(filter-out 1,$(HOSTS)),hosts)
 soak: setup
 	bin/ssi build all
-	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) $(PYTEST) -qs $(SOAK)
+	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) SOAK_NODES=$(NODES) SOAK_HOSTS=$(HOSTS) \
+		$(PYTEST) -qs $(SOAK)
 
 fuzz: $(STAMP)
 	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz
@@ -109,7 +119,7 @@ test: setup
 	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/simulation tests/fuzz tests/install
 	bin/ssi build all
 	$(RUN_TESTS) $(SOAK) --durations=1
-	$(RUN_TESTS) tests/cluster --ignore=$(SOAK) -m 'not slow' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
+	$(RUN_TESTS) tests/cluster --ignore=$(SOAK) -m 'not slow and not hosts' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
 
 # -- installing --------------------------------------------------------------------------------
 

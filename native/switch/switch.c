@@ -6,11 +6,16 @@
  * one struct request and is answered by one struct report; a port descriptor travels with its request
  * (SCM_RIGHTS). Closed ports are reported unasked. When the control socket ends, so does the switch.
  *
- * Ports come in three kinds. A node's port is SOCK_SEQPACKET, one Ethernet frame a message (UML's
+ * A node's port is SOCK_SEQPACKET, one Ethernet frame a message (UML's
  * vec0:transport=fd). A node's uplink is SOCK_STREAM, each frame behind its length as four bytes,
  * big-endian (passt, and qemu's -netdev stream). The cluster's own ways out are like uplinks: number 0
  * for packets from the cluster's first address, each other way for another address, or for a
  * published port.
+ *
+ * A trunk joins the switch of a far host with that of the main host, which has all uplinks. It is two
+ * pipes, TRUNK for sending and TRUNK_IN; a far host has only number 0. Frames are as on an uplink, but
+ * the length's first byte may name a node, which then gets the frame whatever its addresses and the
+ * faults. A multicast crosses each trunk once, so the receiver's switch applies the faults.
  *
  * Nothing is learnt: node N is 02:00:00:00:00:N and may send from no other address; the gateway is
  * 02:00:00:00:00:fe, 192.168.50.254, and stands behind each node's own uplink. Another gateway,
@@ -29,6 +34,7 @@
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -60,6 +66,7 @@ enum {
 	IP6_BYTES = 40,
 	FRAME_BYTES = 65535 + HEADER_BYTES + 4,	/* the largest IP packet, header, VLAN tag */
 	PREFIX_BYTES = 4,
+	RECEIVER_SHIFT = 24,
 	BATCH = 32,
 	EVENTS = 64,
 	QUEUE_BYTES = 4 << 20,	/* of one port: a TCP window and not much more */
@@ -70,9 +77,9 @@ enum {
 	LONGEST_DELAY_US = 60 * 1000000,
 };
 
-enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND };
+enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND, ROUTE };
 enum report_kind { DONE = 1, CLOSED };
-enum port_kind { NODE, UPLINK, CLUSTER, PORT_KINDS };
+enum port_kind { NODE, UPLINK, CLUSTER, TRUNK, TRUNK_IN, PORT_KINDS };
 enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
 
 /*
@@ -82,6 +89,7 @@ enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
  * address whose way out is `source` take the cluster's way out `node`.
  * SOURCE: packets from the cluster address `address` (all zeros: none) take the way out `node`.
  * SEND: the supervisor's own frame, which follows the request, goes to `node` whatever the faults.
+ * ROUTE: `node` is behind the trunk `peer` until its DETACH. A trunk may send only for such nodes.
  */
 struct request {
 	uint32_t kind, port, node;
@@ -122,6 +130,7 @@ struct port {
 	int fd;			/* -1: nothing is plugged in */
 	enum port_kind kind;
 	unsigned node;
+	struct port *trunk;	/* of a node on a far host */
 	bool wants_write, paused, unreported;
 	struct frames held;
 	struct frame *last_urgent;	/* of those at the head of `held` */
@@ -141,6 +150,7 @@ struct faults {
 };
 
 static struct port ports[PORT_KINDS][NODES];
+static struct port *const to_main = &ports[TRUNK][0];
 static struct faults draft, active;
 static struct frames delayed = TAILQ_HEAD_INITIALIZER(delayed);	/* the soonest first */
 static size_t delayed_count, delayed_bytes;
@@ -156,7 +166,7 @@ static unsigned char callers[1 << 16];	/* by which way a UDP port of the host ha
 static int epoll_fd, timer_fd;
 static uint64_t random_state;
 static struct report answer;
-static bool answer_waits;
+static bool answer_waits, has_unreported;
 static uint32_t control_events = EPOLLIN;
 
 static _Noreturn void die(const char *what)
@@ -199,10 +209,27 @@ static void watch_fd(int operation, int fd, uint32_t tag, uint32_t events)
 
 /* ---- ports ---- */
 
+static bool is_present(const struct port *port)
+{
+	return port->fd >= 0 || (port->trunk && port->trunk->fd >= 0);
+}
+
+/* The trunk that leads to a node of another host, or NULL. */
+static struct port *trunk_to(unsigned node)
+{
+	if (!node || node > MAX_NODE || ports[NODE][node].fd >= 0)
+		return NULL;
+	return to_main->fd >= 0 ? to_main : ports[NODE][node].trunk;
+}
+
+static uint32_t events_of(const struct port *port)
+{
+	return (port->paused || port->kind == TRUNK ? 0U : EPOLLIN | EPOLLRDHUP) | (port->wants_write ? EPOLLOUT : 0U);
+}
+
 static void watch(struct port *port)
 {
-	watch_fd(EPOLL_CTL_MOD, port->fd, tag_of(port),
-		 (port->paused ? 0U : EPOLLIN | EPOLLRDHUP) | (port->wants_write ? EPOLLOUT : 0U));
+	watch_fd(EPOLL_CTL_MOD, port->fd, tag_of(port), events_of(port));
 }
 
 static void set_wants_write(struct port *port, bool wanted)
@@ -248,11 +275,15 @@ static void drop_first(struct port *port)
 
 static void unplug(struct port *port)
 {
-	if (port->fd < 0)
+	if (port->fd < 0 && !port->trunk)
 		return;
-	if (close(port->fd) < 0 && errno != EINTR)
-		die("close");
+	if (port->fd >= 0) {
+		watch_fd(EPOLL_CTL_DEL, port->fd, 0, 0);	/* another process may have the pipe, too */
+		if (close(port->fd) < 0 && errno != EINTR)
+			die("close");
+	}
 	port->fd = -1;
+	port->trunk = NULL;
 	while (!TAILQ_EMPTY(&port->held))
 		drop_first(port);
 	free(port->inbox);
@@ -269,21 +300,24 @@ static void unplug(struct port *port)
 static void lose(struct port *port)
 {
 	unplug(port);
-	port->unreported = true;
+	has_unreported = port->unreported = true;
 }
 
 static int plug(struct port *port, int fd)
 {
 	const int wanted = port->kind == NODE ? SOCK_SEQPACKET : SOCK_STREAM;
-	struct epoll_event event = { .events = EPOLLIN | EPOLLRDHUP, .data.u32 = tag_of(port) };
+	struct epoll_event event = { .events = events_of(port), .data.u32 = tag_of(port) };
 	int type = 0;
 	socklen_t size = sizeof type;
 
-	if (port->fd >= 0)
+	if (port->fd >= 0 || port->trunk)
 		return EEXIST;
-	if (getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &size) < 0)
+	if (port->kind >= TRUNK) {
+		if (fcntl(fd, F_SETFL, O_NONBLOCK) < 0)
+			return errno;
+	} else if (getsockopt(fd, SOL_SOCKET, SO_TYPE, &type, &size) < 0)
 		return errno;
-	if (type != wanted)
+	else if (type != wanted)
 		return EPROTOTYPE;
 	if (port->kind != NODE) {
 		port->inbox = malloc(PREFIX_BYTES + FRAME_BYTES);
@@ -321,11 +355,11 @@ static struct frame *new_frame(const void *bytes, size_t length, size_t prefix)
 
 static bool is_urgent(const unsigned char *frame, size_t length);
 
-/* Queue a frame, or drop it if the queue is full. */
-static void enqueue(struct port *port, const struct iovec *part)
+/* Queue a frame, or drop it if the queue is full. Only a trunk's frame may have a `receiver`. */
+static void enqueue(struct port *port, const struct iovec *part, unsigned receiver)
 {
-	const bool urgent = port->kind == NODE && is_urgent(part->iov_base, part->iov_len);
-	struct frame *frame = NULL;
+	const bool urgent = (port->kind == NODE || port->kind == TRUNK) && is_urgent(part->iov_base, part->iov_len);
+	struct frame *frame = NULL, *first = TAILQ_FIRST(&port->held);
 
 	if (port->queued + part->iov_len <= (urgent ? 2 * QUEUE_BYTES : QUEUE_BYTES))
 		frame = new_frame(part->iov_base, part->iov_len, port->kind == NODE ? 0 : PREFIX_BYTES);
@@ -333,6 +367,10 @@ static void enqueue(struct port *port, const struct iovec *part)
 		port->counters.full++;
 		return;
 	}
+	if (receiver)
+		frame->bytes[0] = (unsigned char)receiver;
+	if (!port->last_urgent && first && first->sent)
+		port->last_urgent = first;
 	if (!urgent)
 		TAILQ_INSERT_TAIL(&port->held, frame, entry);
 	else if (port->last_urgent)
@@ -350,7 +388,7 @@ static void hold(struct port *port, const struct iovec *part)
 {
 	set_wants_write(port, true);
 	pause_senders_to(port->node, true);
-	enqueue(port, part);
+	enqueue(port, part, 0);
 }
 
 /* Whether a failed send means: later. Anything else costs the one frame; a hangup shows in reading. */
@@ -405,15 +443,22 @@ static ssize_t send_beginning(int fd, struct frame *frame)
 	return sendmsg(fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
 }
 
+static ssize_t send_rest(const struct port *port, struct frame *frame)
+{
+	if (port->kind == TRUNK)
+		return write(port->fd, frame->bytes + frame->sent, frame->length - frame->sent);
+	if (port->kind != NODE && !frame->sent)
+		return send_beginning(port->fd, frame);
+	return send(port->fd, frame->bytes + frame->sent, frame->length - frame->sent, MSG_DONTWAIT | MSG_NOSIGNAL);
+}
+
 /* Send the queued frames, as far as the socket has room. */
 static void drain(struct port *port)
 {
 	struct frame *frame;
 
 	while ((frame = TAILQ_FIRST(&port->held))) {
-		ssize_t sent = port->kind != NODE && !frame->sent ? send_beginning(port->fd, frame) :
-			send(port->fd, frame->bytes + frame->sent, frame->length - frame->sent,
-			     MSG_DONTWAIT | MSG_NOSIGNAL);
+		ssize_t sent = send_rest(port, frame);
 
 		if (sent < 0 && is_full(errno)) {
 			set_wants_write(port, true);
@@ -435,12 +480,16 @@ static void drain(struct port *port)
 
 static void send_frames(struct port *port, struct iovec *parts, unsigned count)
 {
+	const unsigned receiver = port->trunk ? port->node : 0;
+
+	if (port->trunk)
+		port = port->trunk;
 	if (port->kind == NODE) {
 		send_messages(port, parts, count);
 		return;
 	}
 	for (unsigned i = 0; i < count; i++) {
-		enqueue(port, &parts[i]);
+		enqueue(port, &parts[i], receiver);
 		if (!port->wants_write)
 			drain(port);
 	}
@@ -703,7 +752,7 @@ struct run {
 
 static void flush(struct run *run)
 {
-	if (run->count && run->to->fd >= 0)
+	if (run->count && is_present(run->to))
 		send_frames(run->to, run->parts, run->count);
 	run->count = 0;
 }
@@ -737,7 +786,9 @@ static void send_out(struct port *from, unsigned gateway, const struct iovec *pa
 {
 	struct port *way = way_out(from, gateway, part->iov_base, part->iov_len);
 
-	if (!way)
+	if (to_main->fd >= 0)
+		append(run, to_main, part);
+	else if (!way)
 		from->counters.spoofed++;
 	else if (way->fd < 0)
 		from->counters.unknown++;
@@ -745,6 +796,18 @@ static void send_out(struct port *from, unsigned gateway, const struct iovec *pa
 		if (way->kind == CLUSTER)
 			give_alias(way->node, part->iov_base, part->iov_len);
 		append(run, way, part);
+	}
+}
+
+static void multicast(struct port *from, const struct iovec *part, struct run *run)
+{
+	for (unsigned number = 0; number < NODES; number++) {
+		struct port *node = &ports[NODE][number], *trunk = &ports[TRUNK][number];
+
+		if (node != from && node->fd >= 0)
+			pass(from, node, part, run);
+		if (trunk->fd >= 0 && trunk != trunk_to(from->node))
+			append(run, trunk, part);
 	}
 }
 
@@ -759,12 +822,12 @@ static void forward(struct port *from, const struct iovec *part, struct run *run
 		from->counters.spoofed++;
 	else if (asked || is_gateway(owner))
 		send_out(from, asked ? asked : owner, part, run);
-	else if (frame[0] & 1) {
-		for (unsigned node = 1; node <= MAX_NODE; node++)
-			if (node != from->node && ports[NODE][node].fd >= 0)
-				pass(from, &ports[NODE][node], part, run);
-	} else if (owner && owner <= MAX_NODE && owner != from->node && ports[NODE][owner].fd >= 0)
+	else if (frame[0] & 1)
+		multicast(from, part, run);
+	else if (owner && owner <= MAX_NODE && owner != from->node && ports[NODE][owner].fd >= 0)
 		pass(from, &ports[NODE][owner], part, run);
+	else if (trunk_to(owner) && trunk_to(owner) != trunk_to(from->node))
+		append(run, trunk_to(owner), part);
 	else
 		from->counters.unknown++;
 }
@@ -831,10 +894,24 @@ static void deliver_from_uplink(struct port *uplink, struct iovec part, struct r
 	}
 	if (owner_of(frame + 6) != (is_cluster ? CLUSTER_GATEWAY : GATEWAY))
 		uplink->counters.spoofed++;
-	else if (node->fd < 0)
+	else if (!is_present(node))
 		uplink->counters.unknown++;
 	else
 		append(run, node, &part);
+}
+
+static void deliver_from_trunk(struct port *inlet, unsigned receiver, struct iovec part, struct run *run)
+{
+	const struct port *trunk = &ports[TRUNK][inlet->node];
+	const unsigned sender = owner_of((unsigned char *)part.iov_base + 6);
+
+	inlet->counters.frames_in++;
+	if (receiver && receiver <= MAX_NODE && trunk == to_main)
+		append(run, &ports[NODE][receiver], &part);
+	else if (!receiver && trunk_to(sender) == trunk)
+		forward(&ports[NODE][sender], &part, run);
+	else
+		inlet->counters.spoofed++;
 }
 
 /* Hand on every whole frame in bytes[0..used); return how much that was, or -1 for garbage. */
@@ -845,14 +922,20 @@ static ssize_t take_frames(struct port *uplink, unsigned char *bytes, size_t use
 	bool garbage = false;
 
 	while (used - at >= PREFIX_BYTES) {
+		const unsigned receiver = uplink->kind == TRUNK_IN ? bytes[at] : 0;
 		uint32_t length;
 
 		memcpy(&length, bytes + at, sizeof length);
-		length = ntohl(length);
+		length = ntohl(length) - (receiver << RECEIVER_SHIFT);
 		garbage = length < HEADER_BYTES || length > FRAME_BYTES;
 		if (garbage || used - at - PREFIX_BYTES < length)
 			break;
-		deliver_from_uplink(uplink, (struct iovec){ bytes + at + PREFIX_BYTES, length }, &run);
+		const struct iovec part = { bytes + at + PREFIX_BYTES, length };
+
+		if (uplink->kind == TRUNK_IN)
+			deliver_from_trunk(uplink, receiver, part, &run);
+		else
+			deliver_from_uplink(uplink, part, &run);
 		at += PREFIX_BYTES + length;
 	}
 	flush(&run);
@@ -863,10 +946,12 @@ static void read_uplink(struct port *port)
 {
 	/* All of `batch` as one buffer: it is idle here, and passt sends many small frames. */
 	unsigned char *bytes = &batch[0][0];
+	const size_t room = sizeof batch - port->inbox_used;
 	ssize_t got, taken;
 
 	memcpy(bytes, port->inbox, port->inbox_used);
-	got = recv(port->fd, bytes + port->inbox_used, sizeof batch - port->inbox_used, MSG_DONTWAIT);
+	got = port->kind == TRUNK_IN ? read(port->fd, bytes + port->inbox_used, room) :
+		recv(port->fd, bytes + port->inbox_used, room, MSG_DONTWAIT);
 	if (got < 0 && is_full(errno))
 		return;
 	if (got <= 0) {
@@ -889,7 +974,7 @@ static void read_uplink(struct port *port)
 static bool names_port(const struct request *request)
 {
 	return request->port < PORT_KINDS && request->node <= MAX_NODE &&
-	       (request->node || request->port == CLUSTER);
+	       (request->node || request->port >= CLUSTER);
 }
 
 static bool names_link(const struct request *request)
@@ -981,8 +1066,15 @@ static int obey(const struct request *request, struct iovec *frame, int *fd)
 	case SEND:
 		if (!port || port->kind != NODE)
 			return EINVAL;
-		if (port->fd >= 0)
+		if (is_present(port))
 			send_frames(port, frame, 1);
+		return 0;
+	case ROUTE:
+		if (!port || port->kind != NODE || request->peer > MAX_NODE)
+			return EINVAL;
+		if (port->fd >= 0 || port->trunk)
+			return EEXIST;
+		port->trunk = &ports[TRUNK][request->peer];
 		return 0;
 	}
 	return EINVAL;
@@ -1060,7 +1152,7 @@ static bool send_events(void)
 			return false;
 		answer_waits = false;
 	}
-	for (unsigned i = 0; i < PORT_KINDS * NODES; i++) {
+	for (unsigned i = 0; has_unreported && i < PORT_KINDS * NODES; i++) {
 		struct port *port = &ports[i / NODES][i % NODES];
 		struct report report = { .kind = CLOSED, .port = port->kind, .node = port->node };
 
@@ -1070,6 +1162,7 @@ static bool send_events(void)
 			return false;
 		port->unreported = false;
 	}
+	has_unreported = false;
 	return true;
 }
 
@@ -1097,6 +1190,8 @@ static void serve_port(uint32_t tag, uint32_t events)
 		return;
 	if (port->kind == NODE)
 		read_node(port, events);
+	else if (port->kind == TRUNK)
+		lose(port);
 	else
 		read_uplink(port);
 }
@@ -1130,6 +1225,7 @@ static void set_up(void)
 	/* Also when the supervisor's end of the control socket leaked into a process that outlives it. */
 	if (prctl(PR_SET_PDEATHSIG, SIGKILL) < 0)
 		die("prctl");
+	signal(SIGPIPE, SIG_IGN);
 	if (getrandom(&random_state, sizeof random_state, 0) != sizeof random_state)
 		die("getrandom");
 	for (unsigned i = 0; i < PORT_KINDS * NODES; i++) {
@@ -1147,8 +1243,11 @@ static void set_up(void)
 	watch_fd(EPOLL_CTL_ADD, timer_fd, TAG_TIMER, EPOLLIN);
 }
 
-int main(void)
+int main(int argc, char **argv)
 {
+	/* Does this host's C library load the program? */
+	if (argc > 1)
+		return strcmp(argv[1], "--check") != 0;
 	set_up();
 	while (serve_once())
 		;

@@ -10,10 +10,12 @@ import traceback
 import pytest
 
 from soak import probes, report
+from soak.history import NODES
 from soak.journal import Journal
 from soak.patience import FOR_EVER_S, Violation
 from soak.run import Run, Settings
 from support.clusters import started
+from support.hosts import far_hosts
 from support.tree import find_tool
 
 SETTINGS = Settings(
@@ -21,14 +23,19 @@ SETTINGS = Settings(
     seed=int(os.environ.get("SOAK_SEED", "1702")),
     minutes=float(os.environ.get("SOAK_MINUTES", "1.5")),
     disks=int(os.environ.get("SOAK_DISKS", "1")),
+    hosts=int(os.environ.get("SOAK_HOSTS", "1")),
 )
 
 
 @pytest.fixture
 def cluster(ssi):
     find_tool("passt", "passt")
-    with started(ssi, 3, "-m", "400", "--disks", str(SETTINGS.disks)) as cluster:
-        yield cluster
+    options = ["-m", "400", "--disks", str(SETTINGS.disks)]
+    with far_hosts(ssi.person, SETTINGS.hosts - 1) as hosts:
+        options += ["--hosts", ",".join(["localhost", *(host.name for host in hosts)])]
+        with started(ssi, len(NODES), *options) as cluster:
+            cluster.hosts = {host.name: host for host in hosts}
+            yield cluster
 
 
 @pytest.mark.timeout(60 * SETTINGS.minutes + 3 * FOR_EVER_S)

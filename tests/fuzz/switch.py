@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Fuzzes the switch as its supervisor, its nodes and its uplinks."""
+"""Fuzzes the switch as its supervisor, its nodes, its uplinks and its trunks."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from fuzz.mutation import Dice, exercise
 from support import sandbox
 
 STEPS = 5000
-ATTACH, LINK, PUBLISH, SOURCE, SEND = 1, 6, 9, 10, 11
+ATTACH, LINK, PUBLISH, SOURCE, SEND, ROUTE = 1, 6, 9, 10, 11, 12
 CLOSED = 2
-NODE, UPLINK, CLUSTER = range(3)
+NODE, UPLINK, CLUSTER, TRUNK, TRUNK_IN = range(5)
 GATEWAYS = {UPLINK: 0xFE, CLUSTER: 0xFD}
 IPV4 = [bytes([192, 168, 50, host]) for host in (1, 100, 253, 254)]
 IPV6 = [bytes.fromhex(prefix).ljust(16, b"\0") for prefix in ("fe80", "fd986bffc543cfa4", "fd01")]
@@ -31,7 +31,8 @@ def fuzz(dice: Dice) -> None:
         (kind, node), port = dice.choice(list(ports.items()))
         frame = make_frame(dice, GATEWAYS.get(kind, node))
         if kind != NODE:
-            frame = dice.mutate(struct.pack("!I", len(frame)) + frame, 0.01)
+            receiver = dice.pick(0, 0, 1, 3, 200) if kind == TRUNK_IN else 0
+            frame = dice.mutate(struct.pack("!I", receiver << 24 | len(frame)) + frame, 0.01)
         exercise(dice, port, frame)
     control.close()
     assert process.wait(sandbox.TIMEOUT_S) == 0
@@ -53,11 +54,12 @@ def request(
     dice: Dice, control: socket.socket, ports: dict[tuple[int, int], socket.socket]
 ) -> None:
     """Send one request, and wait for its answer."""
-    kind = dice.pick(ATTACH, ATTACH, ATTACH, *range(13))
-    port, node = dice.pick(NODE, NODE, UPLINK, CLUSTER), dice.randrange(4)
+    kind = dice.pick(ATTACH, ATTACH, ATTACH, *range(14))
+    port, node = dice.pick(NODE, NODE, UPLINK, CLUSTER, TRUNK, TRUNK_IN), dice.randrange(4)
     details = {
         LINK: struct.pack("4I", dice.randrange(4), dice.pick(0, 200_000), 500, dice.pick(0, 900)),
         PUBLISH: struct.pack("HHI8x", dice.pick(22, 53), dice.pick(6, 17), dice.randrange(3)),
+        ROUTE: struct.pack("I12x", dice.pick(node, 1)),
         SOURCE: dice.pick(bytes(10) + b"\xff\xff" + IPV4[1], IPV6[2]),
     }.get(kind, struct.pack("I12x", dice.randrange(2)))
     packet = struct.pack("3I16s4x", kind, port, node, details)

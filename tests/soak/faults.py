@@ -64,10 +64,17 @@ def _kill(cluster: Cluster, node: int, daemon: str) -> None:
 
 
 def _pause(cluster: Cluster, node: int, for_s: float) -> None:
-    group = cluster.nodes()[node]["pid"]
-    os.killpg(group, signal.SIGSTOP)
+    row = cluster.nodes()[node]
+
+    def send(number: signal.Signals) -> None:
+        if host := cluster.hosts.get(row["host"]):
+            host.send(number.name.removeprefix("SIG"), -row["pid"])
+        else:
+            os.killpg(row["pid"], number)
+
+    send(signal.SIGSTOP)
     try:
         time.sleep(for_s)
     finally:
         if node in cluster.nodes():
-            os.killpg(group, signal.SIGCONT)
+            send(signal.SIGCONT)

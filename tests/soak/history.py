@@ -6,9 +6,10 @@ from __future__ import annotations
 import dataclasses
 import json
 import math
+import os
 import time
 
-NODES = (1, 2, 3)
+NODES = tuple(range(1, int(os.environ.get("SOAK_NODES", "3")) + 1))
 
 BEGUN = "begun"
 """The operation is under way; the text names its present step."""

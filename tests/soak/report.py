@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from soak.growth import list_lows, split_lives
-from soak.history import FAILED, OK, REFUSED
+from soak.history import FAILED, NODES, OK, REFUSED
 from soak.journal import Journal
 from soak.run import Settings
 
@@ -23,7 +23,10 @@ def _count(names: Iterable[str]) -> str:
 
 def summarize(settings: Settings, journal: Journal) -> Iterator[str]:
     """Yield the lines that say what a run has done."""
-    yield f"make soak SEED={settings.seed} MINUTES={settings.minutes:g} DISKS={settings.disks}"
+    yield (
+        f"make soak SEED={settings.seed} MINUTES={settings.minutes:g} DISKS={settings.disks} "
+        f"NODES={len(NODES)} HOSTS={settings.hosts}"
+    )
     for outcome in OK, REFUSED, FAILED:
         names = (one.workload for one in journal.operations if one.outcome == outcome)
         yield f"operations {outcome}: {_count(names)}"

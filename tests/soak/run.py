@@ -16,8 +16,9 @@ from soak.journal import Journal
 from soak.node.main import WORKLOADS
 from soak.node.places import END, USER
 from soak.patience import Violation, require, wait_for_none
-from soak.plan import Step, plan_rounds
+from soak.plan import Step, plan_rounds, spared_node
 from support.clusters import Cluster
+from support.hosts import Host
 
 SAMPLE_S = 20
 """The interval of the samples in a calm: a single sample may meet the buffer of a move."""
@@ -29,6 +30,8 @@ class Settings:
     minutes: float
     """The time after which no further round begins."""
     disks: int
+    hosts: int = 1
+    """With the supervisor's own host."""
 
 
 class Run:
@@ -52,7 +55,10 @@ class Run:
             with workers.host_client(self._journal, port, seed):
                 self._recover()
                 self._wait(self._find_untried, "each workload has succeeded")
-                for steps in plan_rounds(seed, self._settings.disks):
+                if hosts := self._cluster.hosts:
+                    self._kill_host(hosts)
+                # Far nodes need node 1 or 2, as a mirror does.
+                for steps in plan_rounds(seed, 2 if hosts else self._settings.disks):
                     self._disturb(steps)
                     self._recover()
                     self._calm()
@@ -105,7 +111,25 @@ class Run:
         if self._cluster.ssi.has_faults:
             faults.change_network(self._cluster, "heal")
             self._cluster.ssi.has_faults = False
-        dead = {step.node for step in steps if step.kind in DEATHS}
+        self._boot({step.node for step in steps if step.kind in DEATHS})
+
+    def _kill_host(self, hosts: dict[str, Host]) -> None:
+        """Play a round in which a far host dies."""
+        nodes = self._cluster.nodes()
+        spared = nodes[spared_node(self._settings.seed)]["host"]
+        host = min(hosts.values(), key=lambda one: one.name == spared)
+        dead = {node for node, row in nodes.items() if row["host"] == host.name}
+        self._journal.say(f"host {host.name} dies")
+        for node in dead:
+            self._journal.begin_fault("crash", node)
+        host.kill()
+        wait_for_none(lambda: map(str, dead & self._cluster.nodes().keys()), "its nodes are lost")
+        host.boot()
+        self._boot(dead)
+        self._recover()
+        self._calm()
+
+    def _boot(self, dead: set[int]) -> None:
         self._require_nodes(set(NODES) - dead)
         for node in dead:
             self._workers.pop(node).close()

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from soak import probes
-from soak.history import WRONG, Operation, steady_time
+from soak.history import NODES, WRONG, Operation, steady_time
 from soak.journal import Journal
 from soak.node import network
 from soak.node.places import LOG, PORT, SHARED, STOP, STOPPED, USER
@@ -25,7 +25,7 @@ useradd {USER}
 packages=$(python3 -c 'import site; print(site.getsitepackages()[0])')
 mkdir -p "$packages"; tar -xzoC "$packages"; python3 -m compileall -q "$packages/soak"
 mkdir -m 777 {SHARED}; cd {SHARED}; umask 0
-mkfifo fifo.1 fifo.2 fifo.3; touch append served flock lockf keepalive respawn
+mkfifo $(seq -f fifo.%g {len(NODES)}); touch append served flock lockf keepalive respawn
 printf '%s\\n' 'path = /usr/bin/python3' 'args = -m soak.node.services keepalive' \\
     'user = {USER}' 'error_limit = 1000' >/etc/soak-server
 echo 'soak:2345:respawn:/usr/bin/python3 -m soak.node.services respawn' >>/etc/inittab.ssi
@@ -61,7 +61,8 @@ class NodeWorkers:
         self._tail: subprocess.Popen[bytes] | None = None
         self._pid = probes.run(cluster, node, (
             f"mkdir -m 777 {LOG.parent}; cd {SHARED}; setpriv --reuid {USER} --regid {USER} "
-            f"--clear-groups python3 -m soak.node.main {node} {name} {seed}"
+            f"--clear-groups env SOAK_NODES={len(NODES)} "
+            f"python3 -m soak.node.main {node} {name} {seed}"
         )).strip()  # fmt: skip
         self._thread = threading.Thread(target=self._follow, daemon=True)
         self._thread.start()

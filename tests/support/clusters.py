@@ -116,6 +116,8 @@ class Cluster:
         self.logs = ssi.person.home / f"state/ssi/{number}/log"
         self.tracebacks = Tracebacks(self.logs)
         """Errors of its daemons: a test that provokes some reads them."""
+        self.hosts: dict[str, Any] = {}
+        """The far hosts by their names (support.hosts)."""
         self.control: Path | None = None
         """The supervisor's socket; without it, each command goes through `ssi`."""
 

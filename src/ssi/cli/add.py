@@ -4,17 +4,22 @@
 from __future__ import annotations
 
 import argparse
+import os
 
 from ssi.cli import windows
 from ssi.cli.output import add_json, print_json
 from ssi.cli.request import show_phase, split_cluster
 from ssi.host.cluster import client
-from ssi.host.cluster.requests import Add
+from ssi.host.cluster.requests import Add, AddOn
 from ssi.host.cluster.spec import choose_running
+from ssi.host.far.placement import parse_host
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("words", metavar="[CLUSTER] NODE", nargs="+")
+    parser.add_argument("--host", type=parse_host,
+                        help="run the nodes there, by ssh (default: a node's last host, or "
+                             "localhost)")  # fmt: skip
     parser.add_argument("--console", choices=("auto", "none", "xterm", "tmux"), default="auto",
                         help="windows for the consoles")  # fmt: skip
     add_json(parser)
@@ -25,7 +30,9 @@ def run(args: argparse.Namespace) -> int:
     cluster, nodes = split_cluster(args.words)
     windows.check(args.console)
     place = choose_running(cluster)
-    answer = client.ask(place, Add(nodes), show_phase)
+    ssh_agent = os.environ.get("SSH_AUTH_SOCK", "")
+    request = AddOn(nodes, ssh_agent, args.host) if args.host else Add(nodes, ssh_agent)
+    answer = client.ask(place, request, show_phase)
     if args.json:
         print_json({"id": place.id, "nodes": answer["nodes"]})
     windows.open_windows(place.id, answer["nodes"], args.console)

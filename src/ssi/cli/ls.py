@@ -15,8 +15,9 @@ from ssi.host.cluster.client import ask
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
+from ssi.host.far.placement import MAIN
 
-NODE_HEADINGS = ("ID", "Node", "State", "Ring", "Quorate", "View", "Init", "Process", "Trouble")
+NODE_HEADINGS = ("ID", "Node", "State", "Ring", "Quorate", "View", "Init", "Process")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,7 +70,9 @@ def run(args: argparse.Namespace) -> int:
     print_table(("ID", "Nodes", "Date started"), map(_summarize, clusters))
     if args.verbose:
         print_line("")
-        print_table(NODE_HEADINGS, _list_nodes(clusters))
+        is_spread = any(n.get("host", MAIN) != MAIN for one in clusters for n in one["nodes"])
+        headings = *NODE_HEADINGS, *["Host"] * is_spread, "Trouble"
+        print_table(headings, _list_nodes(clusters, hosts=is_spread))
         if published := _list_published(clusters):
             print_line("")
             print_table(("ID", "Port", "Leads to"), published)
@@ -90,11 +93,12 @@ def _print_lost(clusters: list[dict[str, Any]]) -> None:
         print_line(f"`ssi add {cluster['id']} {nodes}` restarts the lost nodes")
 
 
-def _list_nodes(clusters: list[dict[str, Any]]) -> list[tuple[object, ...]]:
+def _list_nodes(clusters: list[dict[str, Any]], *, hosts: bool) -> list[tuple[object, ...]]:
     return [
         (cluster["id"], node["node"], node["state"], fold_nodes(node["ring"]),
          "yes" if node["quorate"] else "no", f"{node['view']}: {fold_nodes(node['members'])}",
-         "*" if node["init_node"] == node["node"] else "", node["pid"], node["trouble"])
+         "*" if node["init_node"] == node["node"] else "", node["pid"],
+         *[node.get("host", MAIN)] * hosts, node["trouble"])
         for cluster in clusters
         for node in cluster["nodes"]
     ]  # fmt: skip

@@ -20,6 +20,7 @@ from ssi.host.build.options import BuildOptions
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
 from ssi.host.cluster.spec import FIRST_ID, ClusterSpec, parse_cluster
 from ssi.host.config import Config, parse_setting, read_config
+from ssi.host.far.placement import parse_hosts, place_nodes
 from ssi.host.net.published import parse_published
 from ssi.host.packages import require_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
@@ -32,7 +33,6 @@ MIRROR_MB = 400
 SWAP_MB = 64
 TOKEN_EACH_MS = 250
 """The token passes each node, and may wait for a CPU of the host at each."""
-"""So many kernels share few CPUs: while they boot, some are silent for seconds."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -58,6 +58,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--disks", type=int, choices=(1, 2), default=1,
                         help="2: nodes 1 and 2 mirror the root on their own disks, and each node "
                              f"has {MIRROR_MB} MB")  # fmt: skip
+    parser.add_argument("--hosts", type=parse_hosts, metavar="HOST,…", default=[],
+                        help="run all but the first two nodes on these hosts, by ssh; "
+                             "localhost takes a full share")  # fmt: skip
     parser.add_argument("--guarded", action="store_true",
                         help="keep nodes' users out of the kernels' memory (slower)")  # fmt: skip
     parser.add_argument("--token", metavar="MS", default=None,
@@ -110,6 +113,7 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     for text in args.publish:
         parse_published(text)
     count = parse_number(args.count, "number of nodes", args.disks, MAX_NODE)
+    hosts = place_nodes(count, args.hosts, args.disks)
     memory, cpus = _choose_memory(args, config), _choose_cpus(args, config)
     swap = parse_setting("SWAP", args.swap, "swap") or config.swap_mib or SWAP_MB
     token = parse_setting("TOKEN", args.token, "token time") or config.token_ms
@@ -128,7 +132,7 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
         addresses=tuple(dict.fromkeys(args.address or [CLUSTER_ADDRESS])),
     )  # fmt: skip
     software = built.software if ramdisk == built.ramdisk else None
-    return StartRequest(tuple(range(1, count + 1)), spec, root, args.fresh, software)
+    return StartRequest(tuple(range(1, count + 1)), spec, root, args.fresh, software, hosts)
 
 
 def run(args: argparse.Namespace) -> int:

@@ -19,9 +19,10 @@ from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.processes import list_ready
 from ssi.host.cluster.remote import Manner, run_command
-from ssi.host.cluster.requests import Remove
+from ssi.host.cluster.requests import Remove, Status
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.cluster.stopping import stop_cluster
+from ssi.host.far.placement import MAIN
 
 CLUSTER_S = 20
 PER_NODE_S = 4
@@ -66,6 +67,12 @@ def run(args: argparse.Namespace) -> int:
 
 def _stop_nodes(place: ClusterPlace, nodes: Collection[int], timeout_s: float | None) -> list[int]:
     """Stop some nodes; return the nodes that had to be killed."""
+    staying = (row for row in ask(place, Status())["nodes"] if row["node"] not in nodes)
+    if all(row.get("host", MAIN) != MAIN for row in staying):
+        raise SsiError(
+            "no node on this host would be left to serve the root",
+            hint=f"first add one with `ssi add NODE --host {MAIN}`",
+        )
     killed = []
     for node in nodes:
         others = [other for other in list_ready(place) if other not in nodes]

@@ -42,6 +42,8 @@ class NodeState:
     """The node is being killed, and may write until its death is confirmed."""
     unrecorded: frozenset[int] = frozenset()
     """The deaths that were confirmed to the node, until its dlm_controld has recorded them."""
+    has_disk: bool = True
+    """Whether the node reaches the root without another node."""
 
 
 class Arbiter:
@@ -50,9 +52,9 @@ class Arbiter:
     def __init__(self, nodes: Mapping[int, NodeState] | None = None) -> None:
         self._nodes = dict(nodes or {})
 
-    def started(self, node: int) -> None:
+    def started(self, node: int, *, has_disk: bool = True) -> None:
         """Record that a node's kernel was started; the node has reported nothing yet."""
-        self._nodes[node] = NodeState()
+        self._nodes[node] = NodeState(has_disk=has_disk)
 
     def died(self, node: int) -> None:
         """A node is dead beyond doubt, or has left in order."""
@@ -168,7 +170,7 @@ class Arbiter:
     def judge(self, requester: int, victim: int, *, final: bool = False) -> Verdict:
         """Decide on `requester` asking for `victim` to be killed. The loser is condemned at once.
 
-        The largest side of a split lives; of equal sides, that with the lowest node. A side that
+        The largest side with a disk lives; of equal sides, that with the lowest node. A side that
         may lose waits until the others report that they miss the requester (a split) or, with
         `final`, until they had time enough to do so and did not (they hang, and are the victims).
         """
@@ -202,14 +204,12 @@ class Arbiter:
             for other in standing - ours
             if self._nodes[other].ring and requester not in self._nodes[other].ring
         ]
-        if any(_beats(side, ours) for side in sides):
+        if any(self._rank(side) > self._rank(ours) for side in sides):
             return Verdict.LOSE
         silent = (standing - ours).difference(*sides)
-        return Verdict.WAIT if _beats(silent, ours) and not final else Verdict.KILL
+        may_lose = self._rank(silent) > self._rank(ours)
+        return Verdict.WAIT if may_lose and not final else Verdict.KILL
 
-
-def _beats(side: frozenset[int], other: frozenset[int]) -> bool:
-    """Return whether `side` lives, and not `other`. They may overlap while reports are late."""
-    if len(side) != len(other):
-        return len(side) > len(other)
-    return min(side, default=0) < min(other, default=0)
+    def _rank(self, side: frozenset[int]) -> tuple[bool, int, int]:
+        """Return a key by which the greatest side lives. Sides overlap while reports are late."""
+        return any(self._nodes[node].has_disk for node in side), len(side), -min(side, default=0)

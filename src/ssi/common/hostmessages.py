@@ -116,6 +116,12 @@ class JournalsAdded(Tagged, kind="journals"):
     made: int = 0
 
 
+class RootServed(Tagged, kind="served"):
+    """The node has carried out an order to serve the root, and no former client's write is left."""
+
+    serial: int
+
+
 class StreamMark(Tagged, kind="streams"):
     """The stream line begins after this mark, in both directions."""
 
@@ -157,6 +163,20 @@ class AddJournals(Tagged, kind="journals"):
     """The node is to add journals for so many nodes; 0: more journals exist now."""
 
     wanted: NodeOrZero
+
+
+class ServeRoot(Tagged, kind="serve"):
+    """The node is to serve its disk to these boots of far nodes, and to no others."""
+
+    serial: int
+    clients: Sequence[str]
+
+
+class UseRoot(Tagged, kind="use"):
+    """A far node is to use the disk that this node serves; any former server is dead."""
+
+    node: NodeNumber
+    boot: str
 
 
 class LeaveCluster(Tagged, kind="leave"):

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections.abc import AsyncIterator, Mapping
 
 from ssi.common import wire
@@ -44,6 +45,11 @@ class Line:
         """Send plain bytes, where both sides have agreed on them."""
         if not self._writer.is_closing():
             self._writer.write(data)
+
+    def write_end(self) -> None:
+        """Have the peer read the end behind all that was sent."""
+        with contextlib.suppress(OSError):
+            self._writer.write_eof()
 
     async def read(self) -> bytes:
         """Return plain bytes that have come, none at the end."""
@@ -94,3 +100,15 @@ class Line:
         self._writer.close()
         with contextlib.suppress(ConnectionError, OSError):
             await self._writer.wait_closed()
+
+
+async def open_pipes(reading: int, writing: int) -> Line:
+    """Return the line on two descriptors, which stay open until the process ends."""
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(limit=wire.MAX_LINE)
+    protocol = asyncio.StreamReaderProtocol(reader)
+    await loop.connect_read_pipe(lambda: protocol, os.fdopen(reading, "rb", 0))
+    transport, flow = await loop.connect_write_pipe(
+        asyncio.streams.FlowControlMixin, os.fdopen(writing, "wb", 0)
+    )
+    return Line(reader, asyncio.StreamWriter(transport, flow, reader, loop))

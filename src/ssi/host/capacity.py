@@ -51,3 +51,9 @@ def check_room(new: int, running: int = 0) -> None:
                 f"{new + running} nodes need {wanted} {name}, and the limit is {most}",
                 hint=f"start fewer nodes, or raise `{command}`",
             )
+
+
+def raise_file_limit() -> None:
+    """Allow this process as many open files as it may have."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

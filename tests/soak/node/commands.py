@@ -126,5 +126,5 @@ def list_processes(worker: Worker) -> None:
     listing = worker.run("ps -eww -o pid=,args=")
     pids = collections.Counter(line.split()[0] for line in listing.splitlines())
     expect([pid for pid, count in pids.items() if count > 1], [], Wrong)
-    nodes = sorted({int(node) for node in re.findall(r"soak\.node\.main (\d)", listing)})
+    nodes = sorted({int(node) for node in re.findall(r"soak\.node\.main (\d+)", listing)})
     expect(nodes, list(NODES), Refused if time.monotonic() - began > SILENT_S else Failed)

@@ -9,7 +9,7 @@ import os
 import socket
 import struct
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -19,11 +19,11 @@ from ssi.common.line import Line
 from ssi.common.nodes import FEW
 from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message, Value
-from ssi.host.capacity import check_room
 from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import (
     Add,
+    AddOn,
     Attach,
     Exec,
     Facts,
@@ -75,7 +75,8 @@ class Control:
         supervisor.on_lost = self._on_lost
         self._requests = Dispatcher[[Line], Awaitable[Answer | None]](Request.TAG)
         self._requests.on(Start, self._start)
-        self._requests.on(Add, self._boot)
+        self._requests.on(Add, self._add)
+        self._requests.on(AddOn, self._add)
         self._requests.on(Remove, self._rm)
         self._requests.on(Stop, self._stop)
         self._requests.on(Status, self._status)
@@ -145,12 +146,21 @@ class Control:
 
     # -- requests ------------------------------------------------------------------------------
 
-    async def _boot(self, request: Start | Add, line: Line) -> Answer:
-        """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
-        new = sorted(set(request.nodes) - self._supervisor.members.keys())
-        if isinstance(request, Add):
-            check_room(len(new), len(self._supervisor.members))
+    async def _add(self, request: Add, line: Line) -> Answer:
+        if request.ssh_agent:
+            os.environ["SSH_AUTH_SOCK"] = request.ssh_agent
+        hosts = dict.fromkeys(request.nodes, request.host) if isinstance(request, AddOn) else {}
+        for node, member in self._supervisor.members.items():
+            if hosts.get(node, member.host) != member.host:
+                raise SsiError(
+                    f"node{node} is up on {member.host}",
+                    hint=f"first say `ssi stop {self._supervisor.spec.id} {node}`",
+                )
+        return await self._boot(request.nodes, hosts, line)
 
+    async def _boot(self, nodes: Sequence[int], hosts: Mapping[int, str], line: Line) -> Answer:
+        """Start nodes while the client waits; kill these nodes if the client goes (Ctrl-C)."""
+        new = sorted(set(nodes) - self._supervisor.members.keys())
         passed = dict.fromkeys(STEPS, 0)
 
         def report(node: int, phase: str) -> None:
@@ -160,7 +170,12 @@ class Control:
                     _send_notice(line, f"{passed[phase]} of {len(new)} nodes {STEPS[phase]}")
             line.post({"is": "phase", "node": node, "phase": phase})
 
-        booting = asyncio.create_task(self._supervisor.start(new, report))
+        async def start() -> list[int]:
+            wanted = {node: hosts.get(node) or self._supervisor.hosts.name_of(node) for node in new}
+            await self._supervisor.hosts.prepare(wanted, partial(_send_notice, line))
+            return await self._supervisor.start(new, report)
+
+        booting = asyncio.create_task(start())
         leaving = asyncio.create_task(line.receive())
         try:
             await asyncio.wait({booting, leaving}, return_when=asyncio.FIRST_COMPLETED)
@@ -181,7 +196,7 @@ class Control:
         self._deadline.cancel()
         try:
             await self._supervisor.open_address()
-            answer = await self._boot(request, line)
+            answer = await self._boot(request.nodes, request.hosts, line)
             started = not answer["cancelled"]
             return answer
         finally:
@@ -194,6 +209,8 @@ class Control:
             if not self._supervisor.losses.pop(node, None):
                 self._supervisor.find(node)
         await self._supervisor.crash(request.nodes)
+        if waits := self._supervisor.explain_unserved():
+            self.notify(waits)
         if not self._supervisor.members:
             self._supervisor.finished.set()
         return {"nodes": sorted(request.nodes), "ends": self._supervisor.finished.is_set()}
@@ -210,7 +227,10 @@ class Control:
         return {
             "id": self._supervisor.spec.id,
             "started": self._started,
-            "nodes": [{**m.row(), "trouble": m.explain_trouble() or full_disk} for _, m in members],
+            "nodes": [
+                {**m.row(), "trouble": self._supervisor.explain_trouble(m) or full_disk}
+                for _, m in members
+            ],
             "published": self._supervisor.list_published(),
             "lost": [loss for _, loss in sorted(self._supervisor.losses.items())],
         }
@@ -236,11 +256,14 @@ class Control:
     def _list_facts(self) -> Message:
         members, faults = self._supervisor.members, self._supervisor.faults
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
-        troubles = {node: member.explain_trouble() for node, member in members.items()}
+        troubles = {
+            node: self._supervisor.explain_trouble(member) for node, member in members.items()
+        }
         return {
             "phases": {node: member.phase for node, member in members.items()},
             "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
             "faults": [] if faults == Faults() else render_faults(faults),
+            "hosts": self._supervisor.hosts.list_names(),
         }
 
     async def _exec(self, request: Exec, line: Line) -> None:

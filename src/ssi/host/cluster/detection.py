@@ -16,7 +16,7 @@ from ssi.host.cluster.member import Member
 from ssi.host.cluster.suspects import Suspects
 from ssi.host.net.datagram import render_datagram
 from ssi.host.net.switch import Switch
-from ssi.host.uml.activity import Activity, read_activity
+from ssi.host.uml.activity import Activity
 
 logger = logging.getLogger(__name__)
 
@@ -66,7 +66,7 @@ class Detection:
 
     def _sample(self, node: int) -> Activity:
         if node not in self._samples or time.monotonic() - self._samples[node][0] > FRESH_S:
-            activity = read_activity(self._members[node].virtual.process.group)
+            activity = self._members[node].virtual.read_activity()
             self._samples[node] = time.monotonic(), activity
         return self._samples[node][1]
 

@@ -12,30 +12,13 @@ that even a supervisor that was killed leaves nothing behind.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import signal
 import sys
-from pathlib import Path
 
 from ssi.host.cluster.halves import merge_halves
 from ssi.host.cluster.spec import ClusterPlace, remove_runtime
-from ssi.host.uml.process import become_subreaper
-
-
-def _children() -> list[int]:
-    return [int(pid) for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()]
-
-
-def _end_all() -> None:
-    # The guard inherits the children of each killed process, until no children remain.
-    while pids := _children():
-        for pid in pids:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        for pid in pids:
-            with contextlib.suppress(ChildProcessError):
-                os.waitpid(pid, 0)
+from ssi.host.uml.process import become_subreaper, end_descendants
 
 
 def main() -> int:
@@ -61,7 +44,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, pass_on)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
     _, status = os.waitpid(pid, 0)
-    _end_all()
+    end_descendants()
     remove_runtime(place)
     merge_halves(place)
     return os.waitstatus_to_exitcode(status)

@@ -10,7 +10,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -50,6 +50,8 @@ class StartRequest(Value):
     fresh: bool = False
     software: Path | None = None
     """The tar with our own files in a root; None if the ramdisk does not match that tar."""
+    hosts: Mapping[int, str] = dataclasses.field(default_factory=dict)
+    """The hosts of the far nodes."""
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -212,7 +214,8 @@ def _saving_logs(place: ClusterPlace) -> Iterator[None]:
         shutil.rmtree(kept, ignore_errors=True)
         with contextlib.suppress(OSError):  # a full disk must not hide the original error
             shutil.copytree(place.logs, kept)
-            error.hint = f"the cluster's logs are kept in {kept}"
+            if not error.hint or str(place.logs) in error.hint:
+                error.hint = f"the cluster's logs are kept in {kept}"
         raise
 
 
@@ -244,7 +247,7 @@ def start_cluster(
     A failure leaves nothing new behind.
     """
     check_images(request)
-    check_room(len(request.nodes))
+    check_room(len(request.nodes) - len(request.hosts))
     place = ClusterPlace(request.spec.id)
     notes = []
     with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
@@ -283,6 +286,6 @@ def start_cluster(
         # The supervisor may not have received the request yet.
         undo.callback(supervisor.terminate)
         with _saving_logs(place):
-            answer = ask(place, Start(list(request.nodes)), on_event)
+            answer = ask(place, Start(list(request.nodes), request.hosts), on_event)
         undo.pop_all()
     return place, answer["nodes"], [*notes, *map(str, answer["notes"])]

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import resource
 import signal
 
 from ssi.common.hostmessages import Log
 from ssi.common.logline import HOST, LineFormatter
+from ssi.host.capacity import raise_file_limit
 from ssi.host.cluster.control import Control
 from ssi.host.cluster.diskspace import watch_disk_space
 from ssi.host.cluster.history import append_log
@@ -30,12 +30,12 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> None:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, supervisor.finished.set)
         watching = [
             group.create_task(supervisor.watch_switch()),
-            group.create_task(supervisor.cpus.watch()),
             group.create_task(watch_disk_space(place.state, control.notify)),
         ]
         await control.serve(ready)
         await supervisor.crash(list(supervisor.members))
         await supervisor.publishing.close()
+        supervisor.hosts.close()
         for task in watching:
             task.cancel()
 
@@ -49,8 +49,7 @@ def main(place: ClusterPlace, ready: int, root: int) -> int:
     log.setFormatter(LineFormatter(HOST, "supervisor"))
     logging.basicConfig(handlers=[log], level=logging.INFO)
     become_subreaper()
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    raise_file_limit()
     try:
         asyncio.run(_run(place, ready, root))
     except Exception:

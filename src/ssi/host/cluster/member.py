@@ -12,6 +12,7 @@ from typing import Any
 from ssi.common.hostmessages import Membership, PhaseName
 from ssi.host.cluster.health import Health
 from ssi.host.cluster.streamline import StreamLine
+from ssi.host.far.placement import MAIN
 from ssi.host.uml.node import VirtualNode
 
 TAIL = 6
@@ -32,6 +33,7 @@ class Member:
 
     virtual: VirtualNode
     streams: StreamLine
+    host: str = MAIN
     phase: PhaseName = "booting"
     boot: str = ""
     """The ID of this boot, as the node reports it."""
@@ -65,8 +67,8 @@ class Member:
 
     def explain_end(self, status: int, uml_log: Path) -> str:
         """Return why the node ended unexpectedly; `status` is the kernel's exit status."""
-        if self.why:
-            return self.why
+        if why := self.why or self.virtual.cut_off:
+            return why
         if self.virtual.panic:
             return f"its kernel panicked: {explain_panic(self.virtual.panic)}"
         if status < 0:
@@ -90,7 +92,7 @@ class Member:
             "node": self.number, "state": self.phase, "ring": list(self.ring),
             "quorate": self.quorate, "view": membership.view, "members": list(membership.members),
             "init_node": membership.init or None, "trouble": self.explain_trouble(),
-            "pid": self.virtual.process.group,
+            "pid": self.virtual.process.group, "host": self.host,
         }  # fmt: skip
 
 

@@ -6,7 +6,8 @@ A new `ssi` may meet an older supervisor: kinds and field names stay, and a new 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import dataclasses
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, ClassVar
 
 from ssi.common.nodes import NodeNumber
@@ -23,12 +24,21 @@ class Start(Request, kind="start"):
     """Boot the cluster's first nodes."""
 
     nodes: Sequence[NodeNumber]
+    hosts: Mapping[NodeNumber, str] = dataclasses.field(default_factory=dict)
 
 
 class Add(Request, kind="add"):
-    """Boot further nodes."""
+    """Boot further nodes, each on its former host."""
 
     nodes: Sequence[NodeNumber]
+    ssh_agent: str = ""
+    """The caller's SSH_AUTH_SOCK: the login that has started the cluster may be over."""
+
+
+class AddOn(Add, kind="add-on"):
+    """Boot further nodes on a host; an older supervisor must not ignore the host."""
+
+    host: str = ""
 
 
 class Remove(Request, kind="rm"):

@@ -8,7 +8,6 @@ of the nodes, so joiners boot apart, a few at a time, and then all form one ring
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
@@ -37,7 +36,10 @@ class Starting:
         self._nodes = nodes
         self._size = len(supervisor.members) + len(nodes)
         self._timeout_s = BOOT_S + BOOT_EACH_S * (self._size + beside)
-        self._turns = asyncio.Semaphore(BOOTS_PER_CPU * len(os.sched_getaffinity(0)))
+        self._turns = {
+            name: asyncio.Semaphore(BOOTS_PER_CPU * supervisor.hosts.count_cpus(name))
+            for name in map(supervisor.hosts.name_of, nodes)
+        }
         self._failures: dict[int, SsiError] = {}
 
     async def run(self) -> dict[int, SsiError]:
@@ -89,7 +91,7 @@ class Starting:
 
     async def _boot_apart(self, node: int) -> Member | None:
         """Boot a node until it has a ring of its own; return None if the node has failed."""
-        async with self._turns:
+        async with self._turns[self._supervisor.hosts.name_of(node)]:
             try:
                 member = await self._supervisor.boot(node, self._timeout_s)
             except SsiError as error:
@@ -141,7 +143,7 @@ class Starting:
         node, place = member.number, self._supervisor.place
         logs = f"the node's logs are {place.logs}/node{node}.*"
         if not self._supervisor.is_alive(member):
-            reason = member.why or explain_panic(member.virtual.panic)
+            reason = member.why or member.virtual.cut_off or explain_panic(member.virtual.panic)
             reason = reason or read_tail(place.console_log(node)) or read_tail(place.uml_log(node))
             return NodeLost(f"node{node} died while it booted: {reason}", hint=logs)
         if member.trouble:

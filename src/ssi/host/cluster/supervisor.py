@@ -6,17 +6,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
-import socket
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
-from pathlib import Path
+from collections.abc import AsyncIterator, Callable, Collection, Iterable
 
-from ssi.common.addresses import CLUSTER_ADDRESS, is_cluster_address
+from ssi.common.addresses import is_cluster_address
 from ssi.common.arbiter import Arbiter, Order
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, TimedOut, UsageError
-from ssi.common.half import STORAGE_NODES
 from ssi.common.hostmessages import (
     Died,
     Director,
@@ -33,17 +29,20 @@ from ssi.common.hostmessages import (
     NeedJournal,
     PhaseReached,
     RingChanged,
+    RootServed,
     StreamMark,
     Trouble,
     Unmounted,
 )
-from ssi.common.nodes import FEW, fold_nodes
+from ssi.common.nodes import FEW, MAX_NODE, fold_nodes
 from ssi.common.tagged import Dispatcher, Tagged
+from ssi.common.totem import allow_waiting_s
 from ssi.common.wire import Message
-from ssi.host.cluster.cpus import Cpus
 from ssi.host.cluster.detection import Detection
 from ssi.host.cluster.diskspace import explain_full_disk
+from ssi.host.cluster.exports import Exports
 from ssi.host.cluster.fencing import Fencing
+from ssi.host.cluster.hosts import Hosts
 from ssi.host.cluster.journals import Journals
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
@@ -53,13 +52,12 @@ from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.starting import Starting
 from ssi.host.cluster.streamline import StreamLine
 from ssi.host.cluster.suspects import Suspects
-from ssi.host.disk import PRIVATE, make_blank
+from ssi.host.far.placement import MAIN
 from ssi.host.net.faults import Faults
 from ssi.host.net.published import CLUSTER, Published, parse_published
 from ssi.host.net.switch import PortKind, Switch
-from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked
-from ssi.host.uml.cmdline import NodeSpec
-from ssi.host.uml.node import VirtualNode, run_node
+from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked, uplinked_on_demand
+from ssi.host.uml.node import VirtualNode
 
 logger = logging.getLogger(__name__)
 
@@ -82,7 +80,7 @@ class Supervisor:
         self.switch = switch
         self._key = read_key(self.place)
         self.faults = Faults()
-        self.cpus = Cpus(spec.cpus)
+        self.hosts = Hosts(spec, switch, group, root)
         self.publishing = Publishing(switch, spec.addresses, group)
         self.members: dict[int, Member] = {}
         self.changes = Changes()
@@ -94,7 +92,7 @@ class Supervisor:
         self.finished = asyncio.Event()
         """Set when the cluster is to end."""
         self._group = group
-        self._root = root
+        self._exports = Exports()
         self._arbiter = Arbiter()
         self._fencing = Fencing(
             self._arbiter, self.changes, self.crash, self._give_orders, spec.token_ms
@@ -103,7 +101,6 @@ class Supervisor:
         self._detection = Detection(self._suspects, self.members, switch, self.crash, group)
         self.notes: list[str] = []
         """Notes on missing features, for the user who starts the cluster."""
-        self._runs = 0
         self._stopping = False
         self._rebooting: set[int] = set()
         """Nodes that have left for a reboot, and restart when all nodes have left."""
@@ -126,6 +123,7 @@ class Supervisor:
         self.dispatcher.on(Director, self._on_director)
         self.dispatcher.on(Heartbeat, self._on_heartbeat)
         self.dispatcher.on(JournalsAdded, self._on_journals)
+        self.dispatcher.on(RootServed, self._on_served)
         self.dispatcher.on(Heard, self._detection.on_heard)
         self.dispatcher.on(StreamMark, lambda at, member: member.streams.begin(at.mark.encode()))
 
@@ -188,21 +186,8 @@ class Supervisor:
         await self._wait_noticed(node, timeout_s)
         if self._stopping:
             raise SsiError(f"node{node} cannot start: the cluster stops")
-        make_blank(self.place.swap(node), self.spec.swap_mib << 20)
-        self.place.swap(node).chmod(PRIVATE)
-        for log in (self.place.console_log(node), self.place.uml_log(node)):
-            log.unlink(missing_ok=True)
-        self._runs += 1
-        spec = NodeSpec(
-            node=node, kernel=self.spec.kernel, ramdisk=self.spec.ramdisk, root=self._disk_of(node),
-            swap=self.place.swap(node), memory_mib=self.spec.memory_mib,
-            umid=f"n{node}-{os.getpid()}-{self._runs}", uml_dir=self.place.runtime / "uml",
-            guarded=self.spec.guarded, cpus=self.spec.cpus,
-            extra=tuple(self._list_parameters(node)),
-        )  # fmt: skip
         running: asyncio.Future[Member] = asyncio.get_running_loop().create_future()
-        network = await self.switch.attach(node)
-        self._group.create_task(self._live(spec, network, running))
+        self._group.create_task(self._live(node, running))
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
@@ -210,17 +195,11 @@ class Supervisor:
                 await (await running).virtual.process.kill()
             raise
 
-    async def _live(
-        self, spec: NodeSpec, network: socket.socket, running: asyncio.Future[Member]
-    ) -> None:
-        node = spec.node
+    async def _live(self, node: int, running: asyncio.Future[Member]) -> None:
         member: Member | None = None
         status = 0
         try:
-            async with self._uplinked(node), run_node(
-                spec, network=network, held=self._root,
-                console_log=self.place.console_log(node), uml_log=self.place.uml_log(node),
-            ) as virtual:  # fmt: skip
+            async with self.hosts.run_node(node) as virtual, self._uplinked(node):
                 member = self._add(virtual)
                 running.set_result(member)
                 async with asyncio.TaskGroup() as group:
@@ -243,35 +222,33 @@ class Supervisor:
             else:
                 running.set_exception(problem)
         finally:
-            await self.switch.detach(node)
             if member is not None and self.is_alive(member):
+                await self._shut_out(node)
                 self._remove(member, status)
 
-    def _disk_of(self, node: int) -> Path | None:
-        if self.spec.disks == 1:
-            return self.place.root
-        return self.place.half(node) if node in STORAGE_NODES else None
-
-    def _list_parameters(self, node: int) -> Iterator[str]:
-        """Yield the cluster's parameters for the nodes' kernel command lines."""
-        yield f"ssi.token_ms={self.spec.token_ms}"
-        if self.spec.disks > 1:
-            yield "ssi.root=mirror"
-            if node in STORAGE_NODES:
-                yield "ssi.half=/dev/ubda"
-        # A ramdisk of an older version does not know the parameter.
-        if self.spec.addresses != (CLUSTER_ADDRESS,):
-            yield f"ssi.address={','.join(self.spec.addresses)}"
+    async def _shut_out(self, node: int) -> None:
+        """Wait until no server has a write of an ended far node left."""
+        self._arbiter.condemned(node)
+        self._exports.release(node)
+        if server := self._exports.find_holder(node):
+            self._give_orders()
+            timeout_s = 2 * allow_waiting_s(self.spec.token_ms)
+            if not await self.changes.wait_within(
+                timeout_s, lambda: not self._exports.find_holder(node)
+            ):
+                await self.crash([server], f"the node went on serving the root to node{node}")
 
     @contextlib.asynccontextmanager
     async def _uplinked(self, node: int) -> AsyncIterator[None]:
         """Give `node` its uplink, or note why it has none; raises PortTaken."""
-        published = self._published_at_start(node)
+        uplink, published = uplink_of_node(node), self._published_at_start(node)
         async with contextlib.AsyncExitStack() as stack:
             try:
-                await stack.enter_async_context(
-                    uplinked(self.switch, uplink_of_node(node), published)
-                )
+                # Most nodes of a large cluster never need their passt.
+                if node > FEW and not published:
+                    await stack.enter_async_context(uplinked_on_demand(self.switch, uplink))
+                else:
+                    await stack.enter_async_context(uplinked(self.switch, uplink, published))
             except NoUplink as error:
                 if published:
                     raise
@@ -280,19 +257,16 @@ class Supervisor:
             yield
 
     def _add(self, virtual: VirtualNode) -> Member:
-        member = Member(virtual, StreamLine(virtual))
+        member = Member(virtual, StreamLine(virtual), host=self.hosts.name_of(virtual.number))
         self.members[member.number] = member
-        self.cpus.place(member.number, virtual.process.group)
         self.losses.pop(member.number, None)
-        self._arbiter.started(member.number)
-        with self.place.groups.open("a") as groups:
-            groups.write(f"{virtual.process.group}\n")
+        self._arbiter.started(member.number, has_disk=bool(self.hosts.disk_of(member.number)))
         self.changes.notify()
         return member
 
     def _remove(self, member: Member, status: int) -> None:
         del self.members[member.number]
-        self.cpus.forget(member.virtual.process.group)
+        self._exports.died(member.number)
         # `start` reports a node that has not come up, and an orderly leave needs no report.
         if member.ready and not member.going and not self._stopping and member.why != "":
             uml_log = self.place.uml_log(member.number)
@@ -402,6 +376,10 @@ class Supervisor:
             raise ProtocolError("the hello gives another node's number")
         member.boot = hello.boot[:64]
         member.virtual.line.post(Key(self._key))
+        if self.spec.disks == 1:  # the mirror's leader needs no orders
+            has_disk = bool(self.hosts.disk_of(member.number))
+            self._exports.greeted(member.number, member.boot, has_disk=has_disk)
+            self._give_orders()
         if hello.restarted:
             logger.warning("node%d: its daemon was restarted", member.number)
             member.health.note_restart(time.monotonic())
@@ -417,6 +395,7 @@ class Supervisor:
 
     def _on_phase(self, phase: PhaseReached, member: Member) -> None:
         member.phase = phase.name
+        self._exports.set_ready(member.number, is_ready=member.ready)
         if phase.name == "mounted":
             self._arbiter.mounted(member.number)
             self._give_orders()
@@ -445,6 +424,8 @@ class Supervisor:
 
     def _on_unmounted(self, _: Unmounted, member: Member) -> None:
         member.is_unmounted = True
+        self._exports.release(member.number)
+        self._give_orders()
         self._switch_off()
 
     def _switch_off(self) -> None:
@@ -482,7 +463,28 @@ class Supervisor:
         self.journals.on_done(member.number)
         self.changes.notify()
 
+    def _on_served(self, served: RootServed, member: Member) -> None:
+        self._exports.served(member.number, served.serial)
+        self._give_orders()
+        self.changes.notify()
+
+    def explain_trouble(self, member: Member) -> str:
+        """Return what is wrong with a living node, or an empty string."""
+        if member.ready and self._exports.is_unserved(member.number):
+            return self.explain_unserved()
+        return member.explain_trouble()
+
+    def explain_unserved(self) -> str:
+        """Return a message if the far nodes have lost their last server, else an empty string."""
+        if not any(map(self._exports.is_unserved, self.members)):
+            return ""
+        free = min(set(range(1, MAX_NODE + 2)) - self.members.keys())
+        command = f"ssi add {self.spec.id} {free} --host {MAIN}"
+        return f"the root waits for a node on the main host: `{command}`"
+
     def _give_orders(self) -> None:
+        for node, message in self._exports.orders():
+            self.members[node].virtual.line.post(message)
         for node, order in self._arbiter.orders():
             logger.info("node%d: %s", node, order.value.KIND)
             if order is Order.ADMIT:

@@ -11,7 +11,8 @@ import os
 import socket
 import struct
 from collections import deque
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from pathlib import Path
 from typing import Self
 
 from ssi.common.addresses import pack
@@ -35,7 +36,7 @@ MOST_PENDING = 16
 _REQUEST = struct.Struct("=8I")
 _REPORT = struct.Struct("=4I8Q")
 _ATTACH, _DETACH, _STATS, _CLEAR, _GROUP, _LINK, _COMMIT, _DIRECT, _PUBLISH, _SOURCE = range(1, 11)
-_SEND = 11
+_SEND, _ROUTE = 11, 12
 _CLOSED = 2
 _MAPPED = bytes(10) + b"\xff\xff"
 
@@ -50,6 +51,8 @@ class PortKind(enum.IntEnum):
     NODE = 0
     UPLINK = 1
     CLUSTER = 2
+    TRUNK = 3
+    TRUNK_IN = 4
 
 
 class Port(Value):
@@ -57,7 +60,8 @@ class Port(Value):
 
     kind: PortKind
     node: int
-    """Of CLUSTER: which of the cluster's uplinks, 0 being that of its first address."""
+    """Of CLUSTER: which of the cluster's uplinks, 0 being that of its first address.
+    Of a trunk: the number of the far host, or 0 on a far host."""
 
 
 class PortStats(Value):
@@ -95,12 +99,14 @@ class Switch:
         self._drafting = asyncio.Lock()
         self.apart: set[int] = set()
         """The nodes that reach no other node, whatever the faults."""
+        self.followers: list[Callable[[Faults], Awaitable[None]]] = []
+        """Each gives the faults to the switch of a far host."""
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def running(cls) -> AsyncIterator[Self]:
+    async def running(cls, program: Path | None = None) -> AsyncIterator[Self]:
         """Run a switch for the duration of the block; the switch also ends with this process."""
-        path = await asyncio.to_thread(native.program, "switch")
+        path = program or await asyncio.to_thread(native.program, "switch")
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with ours:
             with theirs:
@@ -147,6 +153,20 @@ class Switch:
         with stream:
             await self._ask(_ATTACH, port, fd=stream.fileno())
 
+    async def attach_trunk(self, number: int, reading: int, writing: int) -> None:
+        """Plug in two pipes that lead to another host's switch."""
+        await self._ask(_ATTACH, Port(PortKind.TRUNK, number), fd=writing)
+        await self._ask(_ATTACH, Port(PortKind.TRUNK_IN, number), fd=reading)
+
+    async def detach_trunk(self, number: int) -> None:
+        """Take away a trunk."""
+        await self._ask(_DETACH, Port(PortKind.TRUNK_IN, number))
+        await self._ask(_DETACH, Port(PortKind.TRUNK, number))
+
+    async def route(self, node: int, trunk: int) -> None:
+        """Let `node` send and receive through a trunk, until the node is detached."""
+        await self._ask(_ROUTE, Port(PortKind.NODE, node), trunk)
+
     async def detach(self, node: int) -> None:
         """Take away the port of `node` and its uplink; nothing happens if there is none."""
         await self._ask(_DETACH, Port(PortKind.NODE, node))
@@ -182,26 +202,31 @@ class Switch:
     async def apply(self, faults: Faults) -> None:
         """Replace the current faults with `faults`, all at once."""
         self._faults = faults
+        await self.repeat_faults()
+
+    async def repeat_faults(self) -> None:
+        """Give the current faults to this switch and its followers."""
         async with self._drafting:
-            await self._send_faults(self._faults)
+            sides = [group - self.apart for group in self._faults.groups]
+            groups = *filter(None, sides), *(frozenset({node}) for node in self.apart)
+            faults = Faults(groups, self._faults.links)
+            await asyncio.gather(*(send(faults) for send in (*self.followers, self._send_faults)))
 
     @contextlib.asynccontextmanager
     async def keeping_apart(self, nodes: Collection[int]) -> AsyncIterator[None]:
         """Cut each of `nodes` off during the block."""
         self.apart.update(nodes)
         try:
-            await self.apply(self._faults)
+            await self.repeat_faults()
             yield
         finally:
             self.apart.difference_update(nodes)
-            await self.apply(self._faults)
+            await self.repeat_faults()
 
     async def _send_faults(self, faults: Faults) -> None:
-        sides = [set(group) - self.apart for group in faults.groups]
-        groups = [*filter(None, sides), *({node} for node in self.apart)]
         nowhere = Port(PortKind.NODE, 0)
         await self._ask(_CLEAR, nowhere)
-        for number, group in enumerate(groups, start=1):
+        for number, group in enumerate(faults.groups, start=1):
             for node in group:
                 await self._ask(_GROUP, Port(PortKind.NODE, node), number)
         # ALL is (0, 0) and so comes first: the switch overwrites every pair with that fault.

@@ -99,25 +99,12 @@ async def uplinked(
 
     No parent-death signal: the kernel clears it when passt enters its user namespace.
     """
-    passt = shutil.which("passt")
-    if not passt:
-        raise NoUplink("no uplink: passt is not installed", hint="apt-get install passt")
     for port in ports:
         _check_free(port)
     ours, theirs = socket.socketpair()
-    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, PASST_BUFFER_BYTES)
     with ours, tempfile.TemporaryFile() as log:
         with theirs:
-            argv = passt_argv(passt, uplink, theirs.fileno(), ports)
-            process = await asyncio.create_subprocess_exec(
-                *argv,
-                pass_fds=[theirs.fileno()],
-                stdin=asyncio.subprocess.DEVNULL,
-                # Not a terminal, or the older passt writes its errors to the system log only.
-                stdout=asyncio.subprocess.DEVNULL,
-                stderr=log,
-                start_new_session=True,
-            )
+            process = await _start(uplink, theirs, ports, log)
         try:
             await _wait_ready(ours, uplink, log, ports)
             await switch.attach_stream(uplink.port, ours)
@@ -130,6 +117,57 @@ async def uplinked(
             finally:
                 send_kill(process.pid)
                 await process.wait()
+
+
+@contextlib.asynccontextmanager
+async def uplinked_on_demand(switch: Switch, uplink: Uplink) -> AsyncIterator[None]:
+    """As `uplinked`, but passt starts at the first frame. The switch reports a failure."""
+    ours, theirs = socket.socketpair()
+
+    async def run() -> None:
+        loop, is_wanted = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(theirs, is_wanted.set)
+        try:
+            await is_wanted.wait()
+        finally:
+            loop.remove_reader(theirs)
+        with theirs:
+            process = await _start(uplink, theirs, (), asyncio.subprocess.DEVNULL)
+        try:
+            await process.wait()
+        finally:
+            send_kill(process.pid)
+            await process.wait()
+
+    with theirs:
+        await switch.attach_stream(uplink.port, ours)
+        running = asyncio.create_task(run())
+        try:
+            yield
+        finally:
+            with contextlib.suppress(SwitchLost):
+                await switch.detach_stream(uplink.port)
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+
+
+async def _start(
+    uplink: Uplink, theirs: socket.socket, ports: Sequence[Published], log: IO[bytes] | int
+) -> asyncio.subprocess.Process:
+    passt = shutil.which("passt")
+    if not passt:
+        raise NoUplink("no uplink: passt is not installed", hint="apt-get install passt")
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, PASST_BUFFER_BYTES)
+    argv = passt_argv(passt, uplink, theirs.fileno(), ports)
+    return await asyncio.create_subprocess_exec(
+        *argv,
+        pass_fds=[theirs.fileno()],
+        stdin=asyncio.subprocess.DEVNULL,
+        # Not a terminal, or the older passt writes its errors to the system log only.
+        stdout=asyncio.subprocess.DEVNULL,
+        stderr=log,
+        start_new_session=True,
+    )
 
 
 def _check_free(port: Published) -> None:

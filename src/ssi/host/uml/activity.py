@@ -15,7 +15,7 @@ _USED = slice(11, 15)
 """In /proc/PID/stat, behind the name: the CPU times of the process and of its ended children."""
 
 
-class Doing(enum.Enum):
+class Doing(enum.StrEnum):
     """The state of a node's processes at one moment."""
 
     IDLE = "idle"

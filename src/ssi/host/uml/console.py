@@ -17,10 +17,36 @@ BEHIND = 1 << 20
 
 
 class Console:
-    """The host's end of a node's console."""
+    """A node's console, on whichever host."""
+
+    def __init__(self, log: Path, on_input: Callable[[bytes], None]) -> None:
+        self.type = on_input
+        """Types bytes at the console."""
+        self._log = log.open("ab", buffering=0)
+        self.past = b""
+        """The console's most recent output."""
+        self.watchers: set[Callable[[bytes], None]] = set()
+        """Each is called with the console's new output."""
+
+    def show(self, data: bytes) -> None:
+        """Take new output."""
+        with contextlib.suppress(OSError):  # a full disk must not end the node
+            self._log.write(data)
+        self.past = (self.past + data)[-BUFFER_BYTES:]
+        for watcher in tuple(self.watchers):
+            watcher(data)
+
+    def close(self) -> None:
+        """Close the log."""
+        self._log.close()
+
+
+class PipedConsole(Console):
+    """The console of a kernel on this host."""
 
     def __init__(self, log: Path, theirs: contextlib.ExitStack) -> None:
         """Make the console; `theirs` closes `uml_ends` once the UML process has them."""
+        super().__init__(log, self._type)
         # Pipes: UML writes an echo byte by byte, and a socket has space for only 300 writes.
         # A byte that finds no space is not echoed until the next key, if at all.
         uml_input, self._typing = os.pipe()
@@ -30,11 +56,6 @@ class Console:
             theirs.callback(os.close, end)
         for end in (self._typing, self._saying):
             os.set_blocking(end, False)
-        self._log = log.open("ab", buffering=0)
-        self.past = b""
-        """The console's most recent output."""
-        self.watchers: set[Callable[[bytes], None]] = set()
-        """Each is called with the console's new output."""
         self._typed = bytearray()
         asyncio.get_running_loop().add_reader(self._saying, self._read)
 
@@ -48,14 +69,9 @@ class Console:
         if not data:
             asyncio.get_running_loop().remove_reader(self._saying)
             return
-        with contextlib.suppress(OSError):  # a full disk must not end the node
-            self._log.write(data)
-        self.past = (self.past + data)[-BUFFER_BYTES:]
-        for watcher in tuple(self.watchers):
-            watcher(data)
+        self.show(data)
 
-    def type(self, data: bytes) -> None:
-        """Type `data` at the console."""
+    def _type(self, data: bytes) -> None:
         # An unread terminal holds 4 KB; excess input is dropped, as on a real terminal.
         self._typed += data[: max(0, BUFFER_BYTES - len(self._typed))]
         self._flush()
@@ -82,4 +98,4 @@ class Console:
         loop.remove_writer(self._typing)
         os.close(self._saying)
         os.close(self._typing)
-        self._log.close()
+        super().close()

@@ -7,16 +7,28 @@ import asyncio
 import contextlib
 import dataclasses
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
+from typing import Protocol
 
 from ssi.common.line import Line
 from ssi.common.wire import MAX_LINE
+from ssi.host.uml.activity import Activity, read_activity
 from ssi.host.uml.cmdline import NodeSpec, NodeWires, uml_argv
-from ssi.host.uml.console import Console
+from ssi.host.uml.console import Console, PipedConsole
 from ssi.host.uml.links import Links
 from ssi.host.uml.notify import Kind, Notification, NotifySocket
 from ssi.host.uml.process import UmlProcess
+
+
+class Kernel(Protocol):
+    """A UmlProcess, or its proxy for a far host."""
+
+    @property
+    def group(self) -> int: ...
+    async def wait(self) -> int: ...
+    async def kill(self) -> None: ...
 
 
 @dataclasses.dataclass(slots=True)
@@ -24,13 +36,16 @@ class VirtualNode:
     """A running virtual node."""
 
     number: int
-    process: UmlProcess
+    process: Kernel
+    read_activity: Callable[[], Activity]
     console: Console
     line: Line
     fence: Line
     streams: Line
     panic: str = ""
     """The kernel's message when the kernel panicked or hung."""
+    cut_off: str = ""
+    """Why a far node counts as ended, although nobody has seen its end."""
 
     def on_notification(self, notification: Notification) -> None:
         """Record a notification from the kernel."""
@@ -38,13 +53,18 @@ class VirtualNode:
             self.panic = notification.text
 
 
+async def wrap_socket(stack: contextlib.ExitStack, end: socket.socket) -> Line:
+    """Return the line on a connected socket, which `stack` closes."""
+    reader, writer = await asyncio.open_connection(sock=end, limit=MAX_LINE)
+    stack.callback(writer.transport.abort)
+    return Line(reader, writer)
+
+
 async def _open_line(stack: contextlib.ExitStack, theirs: contextlib.ExitStack) -> tuple[Line, int]:
     """Return our end of a serial line, which `stack` closes, and the node's end."""
     ours, end = socket.socketpair()
     theirs.enter_context(end)
-    reader, writer = await asyncio.open_connection(sock=ours, limit=MAX_LINE)
-    stack.callback(writer.transport.abort)
-    return Line(reader, writer), end.fileno()
+    return await wrap_socket(stack, ours), end.fileno()
 
 
 @contextlib.asynccontextmanager
@@ -59,7 +79,7 @@ async def run_node(
     """
     with contextlib.ExitStack() as stack, contextlib.ExitStack() as theirs:
         theirs.enter_context(network)
-        console = Console(console_log, theirs)
+        console = PipedConsole(console_log, theirs)
         stack.callback(console.close)
         line, line_end = await _open_line(stack, theirs)
         fence, fence_end = await _open_line(stack, theirs)
@@ -81,7 +101,8 @@ async def run_node(
             log=log,
         )
         theirs.close()  # only the kernel holds its ends from now on
-        node = VirtualNode(spec.node, process, console, line, fence, streams)
+        sample = partial(read_activity, process.group)
+        node = VirtualNode(spec.node, process, sample, console, line, fence, streams)
         notify.on_notification = node.on_notification
         try:
             yield node

@@ -19,7 +19,7 @@ from ssi.node.base import nftables
 from ssi.node.base.nftables import FIRST, IP_PROTOCOL, equal, judge, load, load_meta
 
 HALF_PORT, ROOT_PORT = 331, 332
-"""The mirror's exports."""
+"""The exports of disks."""
 IPVS_SYNC = "224.0.0.81", 333
 RECEIPT_PORT = 334
 

@@ -7,7 +7,6 @@ the line leads to the machine's own warden (ssi.node.warden).
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
 import termios
@@ -15,9 +14,8 @@ import threading
 import tty
 
 from ssi.common.errors import ProtocolError
-from ssi.common.line import Line
+from ssi.common.line import Line, open_pipes
 from ssi.common.tagged import Dispatcher, Tagged
-from ssi.common.wire import MAX_LINE
 
 logger = logging.getLogger(__name__)
 
@@ -31,17 +29,10 @@ def open_raw(path: str) -> int:
 
 async def wrap_line(fd: int) -> Line:
     """Return the line on an open terminal."""
-    loop = asyncio.get_running_loop()
-    reader = asyncio.StreamReader(limit=MAX_LINE)
-    protocol = asyncio.StreamReaderProtocol(reader)
-    await loop.connect_read_pipe(lambda: protocol, os.fdopen(fd, "rb", 0))
-    transport, flow = await loop.connect_write_pipe(
-        asyncio.streams.FlowControlMixin, os.fdopen(os.dup(fd), "wb", 0)
-    )
-    writer = asyncio.StreamWriter(transport, flow, reader, loop)
+    line = await open_pipes(fd, os.dup(fd))
     # An ssid that died in the middle of a line left the line unterminated.
-    writer.write(b"\n")
-    return Line(reader, writer)
+    line.write(b"\n")
+    return line
 
 
 class HostLine(Dispatcher[[], None]):

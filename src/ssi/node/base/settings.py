@@ -14,7 +14,7 @@ from ssi.common.nodes import parse_node
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """Names this boot of the node."""
 
-MIRROR = "mirror"
+MIRROR, SERVED = "mirror", "served"
 OF_WARDEN = Path("/run/warden/settings")
 """The devices that a machine's warden has found, as kernel parameters."""
 
@@ -27,7 +27,7 @@ class Settings:
     cluster: str = "ssi"
     token_ms: int = 1000
     root: str = "/dev/ubda"
-    """A device, or MIRROR."""
+    """A device, MIRROR, or SERVED on a far host."""
     half: str = ""
     """A storage node's half of the mirror."""
     alone: str = ""

@@ -15,7 +15,7 @@ from ssi.node.base.hostline import HostLine, open_raw, wrap_line
 from ssi.node.base.logs import NodeLog
 from ssi.node.base.power import give_up, power_off
 from ssi.node.base.rest import REST
-from ssi.node.base.settings import BOOT_ID, MIRROR, Settings
+from ssi.node.base.settings import BOOT_ID, MIRROR, SERVED, Settings
 from ssi.node.cluster.clocks import Clocks
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
@@ -32,6 +32,7 @@ from ssi.node.services.feed.feed import Feed
 from ssi.node.services.init.services import InitServices
 from ssi.node.services.init.shutdown import ShutdownDriver
 from ssi.node.services.leveller.service import Leveller
+from ssi.node.services.mirror.served import ServedDisk, SharedDisk
 from ssi.node.services.procfs.control import Control
 from ssi.node.services.procfs.service import Proc
 from ssi.node.userland.command import forget_orphans
@@ -51,8 +52,10 @@ KNOWN_S = 10.0
 
 
 def _choose_disk(settings: Settings, cluster: Cluster, host: HostLine) -> Disk:
+    if settings.root == SERVED:
+        return ServedDisk(cluster.boot, host)
     if settings.root != MIRROR:
-        return Disk(settings.root)
+        return SharedDisk(settings.root, cluster, host)
     from ssi.node.services.mirror.service import MirroredDisk  # noqa: PLC0415 - most nodes need not load it
 
     return MirroredDisk(settings, cluster, host)

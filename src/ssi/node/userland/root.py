@@ -87,7 +87,7 @@ async def run(*argv: str) -> None:
 
 
 class Disk:
-    """The root's disk, if all nodes share one; ssi.node.services.mirror has the other kind."""
+    """The root's disk, as a plain device; ssi.node.services.mirror has the kinds."""
 
     def __init__(self, device: str) -> None:
         self._name = device

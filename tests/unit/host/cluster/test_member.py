@@ -17,5 +17,5 @@ from ssi.host.cluster.member import Member
     [(signal.SIGTERM, "SIGTERM"), (signal.SIGKILL, "SIGKILL, perhaps"), (40, "signal 40")],
 )
 def test_names_the_signal_that_ended_the_kernel(number: int, name: str) -> None:
-    member = Member(Mock(panic=""), Mock())
+    member = Member(Mock(panic="", cut_off=""), Mock())
     assert member.explain_end(-number, Path()).startswith(f"its kernel was ended by {name}")

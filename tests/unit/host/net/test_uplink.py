@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import struct
+import threading
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,14 @@ import pytest
 
 from ssi.host.net.published import Published
 from ssi.host.net.switch import Port, PortKind
-from ssi.host.net.uplink import NoUplink, PortTaken, passt_argv, uplink_of_node, uplinked
+from ssi.host.net.uplink import (
+    NoUplink,
+    PortTaken,
+    passt_argv,
+    uplink_of_node,
+    uplinked,
+    uplinked_on_demand,
+)
 from support.wires import GATEWAY, arp_request, mac, receive, switched
 
 needs_passt = pytest.mark.skipif(not shutil.which("passt"), reason="apt-get install passt")
@@ -202,3 +210,21 @@ def test_the_command_line() -> None:
     assert "--fd 9" in words
     assert "--address 192.168.50.5" in words
     assert words.endswith("--tcp-ports 127.0.0.1/8080:80")
+
+
+def test_a_passt_on_demand_starts_at_the_first_frame_and_answers_it() -> None:
+    def count_children() -> int:
+        return len(
+            Path(f"/proc/self/task/{threading.get_native_id()}/children").read_text().split()
+        )
+
+    async def run() -> None:
+        async with switched(9) as (switch, wires):
+            before = count_children()
+            async with uplinked_on_demand(switch, uplink_of_node(9)):
+                assert count_children() == before
+                wires[9].send(arp_request(mac(9), "192.168.50.254"))
+                assert (await receive(wires[9]))[6:12] == GATEWAY
+            assert count_children() == before
+
+    asyncio.run(run())

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""A root on the own disks of two nodes; docs/internals/machines.md has the rules."""
+"""A root over the network: the mirror of two nodes' own disks, and the disk of far nodes."""

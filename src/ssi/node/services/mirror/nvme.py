@@ -13,6 +13,8 @@ from ssi.common.wire import Value
 PREFIX = "nqn.2002-11.ssi:"
 TARGET = Path("/sys/kernel/config/nvmet")
 CONTROLLERS = Path("/sys/class/nvme")
+CONTROLLERS_EACH = 500
+"""The paths to one device need different controller IDs, which have 16 bits."""
 
 
 class Export(Value):
@@ -41,21 +43,31 @@ def serve(export: Export, device: Path) -> None:
     link = port / "subsystems" / system.name
     if link.exists():
         return
-    uuid, first = _make_uuid(export.name), export.node * 1000
-    _configure(system, attr_allow_any_host=1, attr_cntlid_min=first, attr_cntlid_max=first + 999)
+    uuid, first = _make_uuid(export.name), export.node * CONTROLLERS_EACH
+    last = first + CONTROLLERS_EACH - 1
+    _configure(system, attr_allow_any_host=1, attr_cntlid_min=first, attr_cntlid_max=last)
     _configure(system / "namespaces/1", enable=0)
     _configure(system / "namespaces/1", device_path=device, device_uuid=uuid, enable=1)
-    _configure(
-        port, addr_trtype="tcp", addr_adrfam="ipv4", addr_traddr=node_address(export.node),
-        addr_trsvcid=export.port,
-    )  # fmt: skip
+    if not any(port.glob("subsystems/*")):
+        _configure(
+            port, addr_trtype="tcp", addr_adrfam="ipv4", addr_traddr=node_address(export.node),
+            addr_trsvcid=export.port,
+        )  # fmt: skip
     link.symlink_to(system)
 
 
+def list_served() -> set[str]:
+    """Return the names of this node's exports, even of half-made ones."""
+    return {path.name.removeprefix(PREFIX) for path in TARGET.glob(f"subsystems/{PREFIX}*")}
+
+
 def withdraw(export: Export) -> None:
-    """Stop serving; the clients' requests wait for another path."""
-    (TARGET / f"ports/{export.port}/subsystems/{PREFIX}{export.name}").unlink()
-    _configure(TARGET / f"subsystems/{PREFIX}{export.name}/namespaces/1", enable=0)
+    """Stop serving; return when the disk has no request left. Clients wait for another path."""
+    system = TARGET / "subsystems" / (PREFIX + export.name)
+    (TARGET / f"ports/{export.port}/subsystems" / system.name).unlink(missing_ok=True)
+    _configure(system / "namespaces/1", enable=0)
+    (system / "namespaces/1").rmdir()
+    system.rmdir()
 
 
 def _read(path: Path) -> str:
@@ -95,8 +107,13 @@ def connect(export: Export, boot: str, alive_s: int) -> Path:
     raise FileNotFoundError(f"node{export.node} shows no disk yet")
 
 
+def is_live(controller: Path) -> bool:
+    """Return whether the kernel trusts a path."""
+    return _read(controller / "state") == "live"
+
+
 def disconnect(controller: Path, *, dead: bool = True) -> None:
     """Delete a path; raises OSError while the kernel still trusts a `dead` node."""
-    if dead and _read(controller / "state") == "live":  # the deletion would wait for a minute
+    if dead and is_live(controller):  # the deletion would wait for a minute
         raise BlockingIOError(f"{controller.name} is still connected")
     (controller / "delete_controller").write_text("1")

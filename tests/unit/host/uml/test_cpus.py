@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from ssi.host.cluster.cpus import Cpus, find_crowded, find_free
+from ssi.host.uml.cpus import Cpus, find_crowded, find_free
 
 
 def test_all_of_a_node_keeps_to_one() -> None:
@@ -17,8 +17,8 @@ def test_all_of_a_node_keeps_to_one() -> None:
     ) as node:
         assert node.stdout
         node.stdout.readline()
-        Cpus().place(1, node.pid)
-        children = subprocess.check_output(["pgrep", "-g", str(node.pid)], text=True).split()
+        with Cpus().binding(1, node.pid):
+            children = subprocess.check_output(["pgrep", "-g", str(node.pid)], text=True).split()
         kept = [os.sched_getaffinity(int(pid)) for pid in children]
         os.killpg(node.pid, signal.SIGKILL)
     assert len(kept) == 3

@@ -16,7 +16,7 @@ import itertools
 import logging
 import os
 import random
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ssi.host.uml.activity import read_activity
@@ -47,14 +47,15 @@ class Cpus:
         self._nodes: dict[int, int] = {}
         """Node numbers by process group."""
 
-    def place(self, node: int, group: int) -> None:
-        """Bind a node's process group to CPUs: its own, while there are enough."""
+    @contextlib.contextmanager
+    def binding(self, node: int, group: int) -> Iterator[None]:
+        """Bind a node's process group to CPUs for its life: its own, while there are enough."""
         self._nodes[group] = node
-        _pin(group, set(itertools.islice(self._next, self._each)))
-
-    def forget(self, group: int) -> None:
-        """The node has ended."""
-        self._nodes.pop(group, None)
+        try:
+            _pin(group, set(itertools.islice(self._next, self._each)))
+            yield
+        finally:
+            del self._nodes[group]
 
     async def watch(self) -> None:
         """Rebind nodes from overloaded to idle CPUs, until cancelled."""

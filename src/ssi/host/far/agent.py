@@ -1,0 +1,176 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The agent runs a far host's kernels and switch, and decides nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import tempfile
+from collections.abc import Awaitable
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.line import Line
+from ssi.common.tagged import Dispatcher
+from ssi.common.wire import Message
+from ssi.host.capacity import check_room
+from ssi.host.far import store
+from ssi.host.far.messages import (
+    PIECE_BYTES,
+    SUPERVISOR_SILENT_S,
+    Answer,
+    Boot,
+    Check,
+    Data,
+    Ended,
+    Keep,
+    Kill,
+    Open,
+    Piece,
+    Sample,
+    Sampled,
+    SetFaults,
+    converse,
+    relay,
+)
+from ssi.host.net.faults import Faults
+from ssi.host.net.switch import PortKind, Switch
+from ssi.host.probes import try_command
+from ssi.host.uml.cmdline import NodeSpec
+from ssi.host.uml.console import BEHIND
+from ssi.host.uml.cpus import Cpus
+from ssi.host.uml.node import VirtualNode, run_node
+from ssi.host.uml.process import send_kill
+
+
+class Agent:
+    """Obeys one supervisor. The agent's guard ends whatever the agent leaves."""
+
+    _switch: Switch
+    _cpus: Cpus
+
+    def __init__(self, link: Line, directory: Path, group: asyncio.TaskGroup) -> None:
+        self._link = link
+        self._directory = directory
+        self._group = group
+        self._nodes: dict[int, VirtualNode] = {}
+        self._pieces: list[bytes] = []
+        self._requests = Dispatcher[[], Awaitable[Message | None]]()
+        self._requests.on(Check, self._check)
+        self._requests.on(Keep, self._keep)
+        self._requests.on(Open, self._open)
+        self._requests.on(SetFaults, lambda one: self._switch.apply(Faults.from_json(one.faults)))
+        self._requests.on(Boot, self._boot)
+        self._others = Dispatcher[[], None]()
+        self._others.on(Piece, lambda piece: self._pieces.append(piece.data))
+        self._others.on(Data, self._on_node_message)
+        self._others.on(Kill, self._on_node_message)
+        self._others.on(Sample, self._on_node_message)
+
+    async def run(self) -> None:
+        """Obey until the link ends; raises SsiError if the supervisor is silent."""
+        await converse(self._link, self._take, SUPERVISOR_SILENT_S)
+
+    async def _take(self, message: Message) -> None:
+        if self._others.handles(message):
+            self._others.dispatch(message)
+            return
+        try:
+            fields = await self._requests.dispatch(message)
+        except SsiError as error:
+            fields = wire.error_message(error)
+        except OSError as error:
+            fields = wire.error_message(SsiError(str(error)))
+        self._link.post(Answer(fields or {}))
+
+    def _on_node_message(self, message: Data | Kill | Sample) -> None:
+        if not (node := self._nodes.get(message.node)):
+            return
+        match message:
+            case Kill():
+                send_kill(node.process.group)
+            case Sample():
+                self._link.post(Sampled(node.number, node.read_activity()))
+            case Data(channel="console"):
+                node.console.type(message.data)
+            case Data():
+                getattr(node, message.channel).write(message.data)
+
+    async def _check(self, request: Check) -> Message:
+        self._pieces.clear()
+        check_room(request.nodes, len(self._nodes))
+        missing = [name for name in request.files if not await asyncio.to_thread(store.has, name)]
+        return {"missing": missing}
+
+    async def _keep(self, request: Keep) -> None:
+        data, self._pieces = b"".join(self._pieces), []
+        await asyncio.to_thread(store.keep, request.name, data)
+
+    async def _open(self, request: Open) -> Message:
+        stack, path = contextlib.AsyncExitStack(), os.fspath(self._directory / "trunk")
+        program = store.directory() / request.switch
+        if failure := await asyncio.to_thread(try_command, os.fspath(program), "--check"):
+            raise SsiError(
+                f"the programs of the main host do not run: {failure}",
+                hint="a far host needs a C library that is at least as new",
+            )
+        self._switch = await stack.enter_async_context(Switch.running(program))
+        self._cpus = Cpus(request.cpus_each)
+        listener = stack.enter_context(socket.create_server(path, family=socket.AF_UNIX))
+        self._group.create_task(self._keep_trunk(stack, listener))
+        self._group.create_task(self._cpus.watch())
+        return {"socket": path, "cpus": len(os.sched_getaffinity(0))}
+
+    async def _keep_trunk(self, stack: contextlib.AsyncExitStack, listener: socket.socket) -> None:
+        """Plug in the pipes of the second ssh session; raise SsiError when they end."""
+        async with stack:
+            listener.setblocking(False)
+            holder, _ = await asyncio.get_running_loop().sock_accept(listener)
+            stack.enter_context(holder).setblocking(True)
+            _, (reading, writing), *_ = await asyncio.to_thread(socket.recv_fds, holder, 1, 2)
+            await self._switch.attach_trunk(0, reading, writing)
+            holder.send(b"\n")
+            while (await self._switch.wait_closed()).kind is PortKind.NODE:
+                pass
+        raise SsiError("the trunk has ended")
+
+    async def _boot(self, order: Boot) -> Message:
+        log = self._directory / f"{order.umid}.log"
+        async with contextlib.AsyncExitStack() as stack:
+            # A file without a name is gone even after a power failure.
+            swap = stack.enter_context(tempfile.TemporaryFile(dir=store.directory()))  # noqa: SIM115
+            swap.truncate(order.swap_mib << 20)
+            spec = NodeSpec(
+                node=order.node, kernel=store.directory() / order.kernel,
+                ramdisk=store.directory() / order.ramdisk,
+                root=None, swap=Path(f"/proc/self/fd/{swap.fileno()}"),
+                memory_mib=order.memory_mib, umid=order.umid, uml_dir=self._directory,
+                guarded=order.guarded, cpus=order.cpus, extra=order.extra,
+            )  # fmt: skip
+            network = await self._switch.attach(order.node)
+            stack.push_async_callback(self._switch.detach, order.node)
+            node = self._nodes[order.node] = await stack.enter_async_context(run_node(
+                spec, network=network, held=swap.fileno(), console_log=Path(os.devnull), uml_log=log
+            ))  # fmt: skip
+            stack.enter_context(self._cpus.binding(order.node, node.process.group))
+            self._group.create_task(self._live(node, stack.pop_all(), log))
+        return {"group": node.process.group}
+
+    async def _live(self, node: VirtualNode, stack: contextlib.AsyncExitStack, log: Path) -> None:
+        def show(data: bytes) -> None:
+            if self._link.waiting() < BEHIND:
+                self._link.post(Data(node.number, "console", data))
+
+        show(node.console.past)
+        node.console.watchers.add(show)
+        async with stack, asyncio.TaskGroup() as group:
+            group.create_task(relay(node.line, self._link, node.number, "line"))
+            group.create_task(relay(node.fence, self._link, node.number, "fence"))
+            group.create_task(relay(node.streams, self._link, node.number, "streams"))
+            status = await node.process.wait()
+            del self._nodes[node.number]
+        self._link.post(Ended(node.number, status, node.panic, log.read_bytes()[-PIECE_BYTES:]))
+        log.unlink()

@@ -1,0 +1,176 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The supervisor's link to one far host. A link that is lost never comes back."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import contextlib
+import logging
+from collections.abc import AsyncIterator, Callable, Mapping
+from pathlib import Path
+
+from ssi.common import wire
+from ssi.common.changes import Changes
+from ssi.common.errors import NodeLost, ProtocolError, SsiError
+from ssi.common.line import Line
+from ssi.common.tagged import Dispatcher, Tagged
+from ssi.common.wire import Message
+from ssi.host.build import native
+from ssi.host.far import store
+from ssi.host.far.messages import (
+    HOST_SILENT_S,
+    PIECE_BYTES,
+    Answer,
+    Boot,
+    Check,
+    Data,
+    Ended,
+    Keep,
+    Open,
+    Piece,
+    Sampled,
+    SetFaults,
+    converse,
+)
+from ssi.host.far.proxy import Proxy
+from ssi.host.far.ssh import Session, log_in
+from ssi.host.net.faults import Faults
+from ssi.host.net.switch import Switch, SwitchLost
+from ssi.host.uml.node import VirtualNode, wrap_socket
+
+logger = logging.getLogger(__name__)
+
+Files = Mapping[str, bytes]
+"""By their names in the store."""
+
+
+def read_files(**paths: Path) -> Files:
+    """Return the files to copy, in the order of `paths`."""
+    contents = {kind: path.read_bytes() for kind, path in paths.items()}
+    return {store.make_name(kind, data): data for kind, data in contents.items()}
+
+
+class FarHost:
+    """A host with an agent. Its methods raise SsiError."""
+
+    _link: Line
+
+    def __init__(self, name: str, trunk: int, switch: Switch) -> None:
+        self.name = name
+        self.trunk = trunk
+        self.cpus = 0
+        """The host's CPUs, once the host can run nodes."""
+        self.loss: SsiError | None = None
+        """Why the link has ended. By then the host's nodes are cut off for good."""
+        self._switch = switch
+        self._changes = Changes()
+        self._copying = asyncio.Lock()
+        self._answers: collections.deque[asyncio.Future[Message]] = collections.deque()
+        self._proxies: dict[int, Proxy] = {}
+        self._messages = Dispatcher[[], None]()
+        self._messages.on(Answer, self._on_answer)
+        self._messages.on(Data, self._on_node_message)
+        self._messages.on(Sampled, self._on_node_message)
+        self._messages.on(Ended, self._on_node_message)
+
+    async def run(self, cpus_each: int) -> None:
+        """Keep the link until it fails, or until cancelled."""
+        cause: BaseException = SsiError("the cluster has ended")
+        try:
+            with contextlib.ExitStack() as stack:
+                async with log_in(self.name) as session, asyncio.TaskGroup() as group:
+                    self._link = await wrap_socket(stack, session.stream.dup())
+                    group.create_task(self._keep_trunk(cpus_each, session))
+                    await converse(self._link, self._take, HOST_SILENT_S)
+                    raise NodeLost(await session.explain_end())
+        except* (SsiError, OSError) as errors:
+            cause = errors.exceptions[0]
+        finally:
+            with contextlib.suppress(SwitchLost):
+                await self._switch.detach_trunk(self.trunk)
+            self._lose(cause)
+
+    async def _keep_trunk(self, cpus_each: int, agent: Session) -> None:
+        files = read_files(switch=native.program("switch"))
+        await self._copy(0, files, lambda _: None)
+        answer = await self._ask(Open(min(files), cpus_each))
+        async with log_in(self.name, wire.get_text(answer, "socket")) as session:
+            fd = session.stream.fileno()
+            await self._switch.attach_trunk(self.trunk, fd, fd)
+            self._switch.followers.append(self._set_faults)
+            try:
+                await self._switch.repeat_faults()
+                self.cpus = wire.get_int(answer, "cpus", 1, 2**16)
+                self._changes.notify()
+                status = await session.process.wait()
+            finally:
+                self._switch.followers.remove(self._set_faults)
+            raise NodeLost(await (session if status else agent).explain_end())
+
+    def _lose(self, cause: BaseException) -> None:
+        self.loss = NodeLost(str(cause), hint=getattr(cause, "hint", None))
+        logger.info("host %s: %s", self.name, cause)
+        while self._answers:
+            self._on_answer(Answer(wire.error_message(self.loss)))
+        for proxy in self._proxies.values():
+            proxy.node.cut_off = f"its host {self.name} was lost: {cause}"
+            proxy.end()
+        self._changes.notify()
+
+    async def _take(self, message: Message) -> None:
+        self._messages.dispatch(message)
+
+    def _on_answer(self, answer: Answer) -> None:
+        if not self._answers:
+            raise ProtocolError("an answer without a request")
+        if not (waiter := self._answers.popleft()).cancelled():
+            waiter.set_result(answer.fields)
+
+    def _on_node_message(self, message: Data | Sampled | Ended) -> None:
+        if proxy := self._proxies.get(message.node):
+            proxy.take(message)
+
+    async def _ask(self, request: Tagged) -> Message:
+        if self.loss:
+            raise self.loss
+        self._answers.append(asyncio.get_running_loop().create_future())
+        self._link.post(request)
+        wire.raise_error(answer := await self._answers[-1])
+        return answer
+
+    async def _set_faults(self, faults: Faults) -> None:
+        with contextlib.suppress(SsiError):  # the host is lost with its switch
+            await self._ask(SetFaults(faults.to_json()))
+
+    async def prepare(self, nodes: int, files: Files, notify: Callable[[str], None]) -> None:
+        """Wait until the host is fit to boot so many more nodes from these files."""
+        await self._changes.wait_for(lambda: bool(self.cpus or self.loss))
+        await self._copy(nodes, files, notify)
+
+    async def _copy(self, nodes: int, files: Files, notify: Callable[[str], None]) -> None:
+        async with self._copying:
+            missing = wire.get(await self._ask(Check(nodes, list(files))), "missing", list[str])
+            wanted = {name: data for name, data in files.items() if name in missing}
+            if size := sum(map(len, wanted.values())):
+                notify(f"copying {size >> 20} MiB of images to {self.name}")
+            for name, data in wanted.items():
+                for start in range(0, len(data), PIECE_BYTES):
+                    await self._link.send(Piece(data[start : start + PIECE_BYTES]))
+                await self._ask(Keep(name))
+
+    @contextlib.asynccontextmanager
+    async def run_node(
+        self, order: Boot, console_log: Path, uml_log: Path
+    ) -> AsyncIterator[VirtualNode]:
+        """Run a node on this host during the block."""
+        proxy = Proxy(order.node, self._link, uml_log)
+        with contextlib.ExitStack() as stack:
+            await proxy.open(stack, console_log)
+            self._proxies[order.node] = proxy
+            stack.callback(self._proxies.pop, order.node)
+            proxy.group = wire.get_int(await self._ask(order), "group", 1, 2**31)
+            try:
+                yield proxy.node
+            finally:
+                await proxy.kill()

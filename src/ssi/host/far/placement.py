@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which host runs which node. This module does no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from ssi.common.errors import UsageError
+from ssi.common.half import STORAGE_NODES
+
+MAIN = "localhost"
+"""The name of the main host, which runs the supervisor."""
+
+
+def parse_host(text: str) -> str:
+    """Return `text` if ssh can take it as a destination, or raise UsageError."""
+    if not re.fullmatch(r"[\w\[:][\w.@:%/\[\]+-]{0,254}", text, re.ASCII):
+        raise UsageError(
+            f"{text!r} is not a host", hint="write HOST, USER@HOST, or a name of ~/.ssh/config"
+        )
+    return text
+
+
+def parse_hosts(text: str) -> list[str]:
+    """Return the hosts in a list such as ``a,b,c``, or raise UsageError."""
+    hosts = [parse_host(word.strip()) for word in text.split(",")]
+    for host in hosts:
+        if hosts.count(host) > 1:
+            raise UsageError(f"the host {host} is named twice")
+    return hosts
+
+
+def place_nodes(count: int, hosts: Sequence[str], disks: int) -> dict[int, str]:
+    """Return the host of each far node among nodes 1 to `count`.
+
+    The first nodes stay near, to serve the root. Each host gets consecutive numbers, because
+    the token travels in their order.
+    """
+    far = [host for host in hosts if host != MAIN]
+    if not far:
+        return {}
+    if count < disks + len(far):
+        raise UsageError(
+            f"these hosts need at least {disks + len(far)} nodes: one for each, and {disks} on "
+            "this host to serve the root"
+        )
+    share = count // len(hosts) if MAIN in hosts else 0
+    near = min(max(share, len(STORAGE_NODES)), count - len(far))
+    nodes = range(near + 1, count + 1)
+    return {node: far[index * len(far) // len(nodes)] for index, node in enumerate(nodes)}

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""An ssh session that runs our code on a far host, which needs nothing but Python."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import io
+import shlex
+import socket
+import tempfile
+import zipfile
+from collections.abc import AsyncIterator
+from typing import IO
+
+from ssi.common.errors import SsiError
+from ssi.common.textfile import make_printable
+from ssi.common.wire import Value
+from ssi.host.far.messages import GREETING, PIECE_BYTES
+from ssi.host.paths import TOP
+from ssi.host.uml.process import send_kill
+
+LOGIN_S = 60
+END_S = 5
+
+OPTIONS = (
+    "-T", "-x", "-a", "-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=10",
+    # The user's settings for a login shell would disturb a session that carries frames.
+    "-oClearAllForwardings=yes", "-oRemoteCommand=none", "-oControlMaster=no", "-oCompression=no",
+)  # fmt: skip
+
+SOURCES = (
+    "*.py", "common/*.py", "host/*.py", "host/far/*.py", "host/net/*.py", "host/uml/*.py",
+    "host/build/__init__.py", "host/build/digest.py", "host/build/native.py",
+)  # fmt: skip
+
+# One line without an exclamation mark, for any login shell and any Python.
+LOADER = (
+    "import os, sys; "
+    'sys.version_info >= (3, 11) or sys.exit("ssi needs Python 3.11 or later"); '
+    'os.uname()[::4] == ("Linux", "x86_64") or sys.exit("ssi needs Linux on x86_64"); '
+    'fd = os.memfd_create("ssi"); os.write(fd, sys.stdin.buffer.read(int(sys.argv.pop(1)))); '
+    'sys.path.insert(0, "/proc/self/fd/%d" % fd); from ssi.host.far.main import main; main()'
+)
+
+
+@functools.cache
+def pack_sources() -> bytes:
+    """Return the agent's modules as a zip file."""
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
+        for pattern in SOURCES:
+            for path in (TOP / "src/ssi").glob(pattern):
+                archive.writestr(str(path.relative_to(TOP / "src")), path.read_bytes())
+    return packed.getvalue()
+
+
+class Session(Value):
+    """A running ssh."""
+
+    process: asyncio.subprocess.Process
+    stream: socket.socket
+    """The far program's input and output."""
+    errors: IO[bytes]
+
+    async def explain_end(self) -> str:
+        """Wait a moment for the end; return the last words of ssh or of the far program."""
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.process.wait(), END_S)
+        self.errors.seek(0)
+        lines = self.errors.read().decode(errors="replace").strip().splitlines()
+        return make_printable(lines[-1][:300]) if lines else "the agent has ended"
+
+
+@contextlib.asynccontextmanager
+async def log_in(host: str, *arguments: str) -> AsyncIterator[Session]:
+    """Run ssi.host.far.main on `host` during the block; raises SsiError."""
+    command = shlex.join(["python3", "-ISc", LOADER, str(len(pack_sources())), *arguments])
+    ours, theirs = socket.socketpair()
+    with ours, theirs, tempfile.TemporaryFile() as errors:
+        try:
+            process = await asyncio.create_subprocess_exec(
+                "ssh", *OPTIONS, "--", host, command,
+                stdin=theirs.fileno(), stdout=theirs.fileno(), stderr=errors,
+                start_new_session=True,
+            )  # fmt: skip
+        except FileNotFoundError as error:
+            raise SsiError("ssh is not installed", hint="apt-get install openssh-client") from error
+        theirs.close()
+        session = Session(process, ours, errors)
+        try:
+            await _load(session, host)
+            yield session
+        finally:
+            if process.returncode is None:
+                send_kill(process.pid)
+            await process.wait()
+
+
+async def _load(session: Session, host: str) -> None:
+    loop, heard = asyncio.get_running_loop(), b""
+    hint = f"`ssh {host} python3 -V` must work without a question, and say 3.11 or later"
+    session.stream.setblocking(False)
+    try:
+        async with asyncio.timeout(LOGIN_S):
+            await loop.sock_sendall(session.stream, pack_sources())
+            while not heard.endswith(GREETING):  # what follows the greeting is another reader's
+                if len(heard) > PIECE_BYTES or not (
+                    byte := await loop.sock_recv(session.stream, 1)
+                ):
+                    raise EOFError
+                heard += byte
+    except TimeoutError as error:
+        raise SsiError(f"no answer for {LOGIN_S} s", hint=hint) from error
+    except (OSError, EOFError) as error:
+        raise SsiError(await session.explain_end(), hint=hint) from error
