@@ -6,6 +6,7 @@ from __future__ import annotations
 import abc
 import asyncio
 import contextlib
+import dataclasses
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
@@ -31,6 +32,8 @@ class HostFacts(Record):
     troubles: Mapping[NodeNumber, str]
     """The reasons why nodes wait or were lost."""
     faults: Sequence[str]
+    hosts: Mapping[NodeNumber, str] = dataclasses.field(default_factory=dict)
+    """Empty unless the cluster has several hosts."""
 
 
 class Access(abc.ABC):

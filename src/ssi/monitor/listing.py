@@ -9,6 +9,7 @@ import enum
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 
+from ssi.common.nodes import FEW, fold_nodes
 from ssi.common.samples import Node, Process, Usage
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
@@ -59,10 +60,19 @@ class NodeRow(Value):
     node: int
     state: str
     note: str
+    host: str
+    """Empty unless the cluster has several hosts."""
     usage: Usage | None = None
     memory: str = ""
     disk: str = ""
     network: str = ""
+
+
+class NodeGroup(Value):
+    """A part of a large cluster's map."""
+
+    name: str
+    rows: Sequence[NodeRow]
 
 
 def render_bytes(count: float) -> str:
@@ -96,14 +106,26 @@ def list_nodes(picture: Picture) -> Iterator[NodeRow]:
         state = _name_state(node, host.phases.get(number, "") if host else None)
         note = "init node" if number == picture.sample.init_node and state != "down" else ""
         note = make_printable(host.troubles.get(number, note) if host else note)
+        name = host.hosts.get(number, "") if host else ""
         if (usage := node.usage) and state != "down":
             sizes = usage.used_kib << 10, usage.total_kib << 10, usage.disk, usage.network
             used, total, disk, network = map(render_bytes, sizes)
             yield NodeRow(
-                number, state, note, usage, f"{used}/{total}", f"{disk}/s", f"{network}/s"
+                number, state, note, name, usage, f"{used}/{total}", f"{disk}/s", f"{network}/s"
             )
         else:
-            yield NodeRow(number, state, note)
+            yield NodeRow(number, state, note, name)
+
+
+def group_nodes(rows: Sequence[NodeRow]) -> list[NodeGroup]:
+    """Return a large cluster's map: the nodes by host, or else by tens. A small one has none."""
+    groups = collections.defaultdict[object, list[NodeRow]](list)
+    for row in rows if len(rows) > FEW else ():
+        groups[row.host or (row.node - 1) // 10].append(row)
+    return [
+        NodeGroup(f"{some[0].host} {fold_nodes(row.node for row in some)}".strip(), some)
+        for some in groups.values()
+    ]
 
 
 def find_absent(picture: Picture) -> int:

@@ -10,7 +10,15 @@ import urwid
 
 from ssi.common.samples import Process
 from ssi.common.textfile import make_printable
-from ssi.monitor.listing import Choice, ProcessRow, list_nodes, list_processes, summarize
+from ssi.monitor.listing import (
+    Choice,
+    NodeRow,
+    ProcessRow,
+    group_nodes,
+    list_nodes,
+    list_processes,
+    summarize,
+)
 from ssi.monitor.picture import Picture
 from ssi.top import texts
 from ssi.top.texts import Markup
@@ -75,15 +83,22 @@ class Screen:
         """Show the picture in a terminal of so many rows."""
         faults = picture.host.faults if picture.host else ()
         self._title.show("; ".join([f"{picture.access.name}: {summarize(picture)}", *faults]))
-        nodes, height = list(list_nodes(picture)), max(1, rows // 4)
-        if self.node_page * height >= len(nodes):
-            self.node_page = 0
-        self._nodes.show(texts.render_nodes(nodes, self.node_page * height, height))
+        self._show_nodes(list(list_nodes(picture)), max(1, rows // 4))
         self._heads.show(texts.render_heads(choice))
         self._show_processes(list_processes(picture, choice))
         self._panel.show(panel)
         recent = list(self.recent)[-max(1, rows // 6) :]
         self._recent.show([("head", "EVENTS"), *(f"\n{make_printable(one)}" for one in recent)])
+
+    def _show_nodes(self, nodes: Sequence[NodeRow], height: int) -> None:
+        """Show a page of the nodes; a large cluster's first page is its map."""
+        groups = group_nodes(nodes) if len(nodes) > height else []
+        if (self.node_page - bool(groups)) * height >= len(nodes):
+            self.node_page = 0
+        if (page := self.node_page - bool(groups)) < 0:
+            self._nodes.show(texts.render_map(groups))
+        else:
+            self._nodes.show(texts.render_nodes(nodes, page * height, height))
 
     def _show_processes(self, rows: Sequence[ProcessRow]) -> None:
         """Show the rows; the selection stays with its process."""

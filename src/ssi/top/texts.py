@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from ssi.monitor.listing import Choice, NodeRow, ProcessRow
+from ssi.monitor.listing import Choice, NodeGroup, NodeRow, ProcessRow
 from ssi.monitor.tour import Page
 
 Markup = Any
@@ -46,6 +46,8 @@ HOW = {
 _NODE = "{:8}{:8}{:>5} {:15} {:>9} {:>7} {:>7}  {}"
 _PROCESS = "{:>7} {:>5} {:>4} {:8.8} {:2} {:>4} {:>7}  {}"
 _BAR = 8
+_WIDTH = 81
+"""A narrow terminal, and the space that the last group of a line does not need."""
 
 
 def render_nodes(rows: Sequence[NodeRow], first: int, height: int) -> Markup:
@@ -54,13 +56,33 @@ def render_nodes(rows: Sequence[NodeRow], first: int, height: int) -> Markup:
     heads = "NODE", "STATE", "LOAD", "CPU", "MEMORY", "DISK", "NETWORK", more
     lines: list[Markup] = [("head", _NODE.format(*heads))]
     for row in rows[first : first + height]:
+        note = ": ".join(filter(None, (row.host, row.note)))
         if row.usage:
             bar = f"[{'|' * round(row.usage.cpu * _BAR / 100):{_BAR}}] {row.usage.cpu:3}%"
-            cells = f"{row.usage.loadavg:.2f}", bar, row.memory, row.disk, row.network, row.note
+            cells = f"{row.usage.loadavg:.2f}", bar, row.memory, row.disk, row.network, note
             lines.append("\n" + _NODE.format(f"node{row.node}", row.state, *cells))
         else:
-            lines.append(("bad", f"\nnode{row.node:<4}{row.state:9}{row.note}"))
+            lines.append(("bad", f"\nnode{row.node:<4}{row.state:9}{note}"))
     return lines
+
+
+def render_map(groups: Sequence[NodeGroup]) -> Markup:
+    """Return all nodes of a large cluster, a character for each."""
+    legend = "NODES  . idle, 1-9 tenths of CPU, Booting, Silent, Leaving, Down; N: details"
+    markup: list[Markup] = [("head", legend)]
+    left, right = max(len(one.name) for one in groups), max(len(one.rows) for one in groups)
+    for index, group in enumerate(groups):
+        is_first = index % max(1, _WIDTH // (left + right + 2)) == 0
+        markup += "\n" if is_first else " ", f"{group.name:>{left}} "
+        markup += map(_render_tile, group.rows)
+        markup += " " * (right - len(group.rows))
+    return markup
+
+
+def _render_tile(row: NodeRow) -> Markup:
+    if row.state == "up" and row.usage:
+        return "good", ".123456789"[min(9, row.usage.cpu // 10)]
+    return "bad", row.state[0].upper()
 
 
 def render_heads(choice: Choice) -> Markup:

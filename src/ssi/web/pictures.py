@@ -3,10 +3,21 @@
 
 from __future__ import annotations
 
+import collections
+from collections.abc import Iterator, Sequence
+
 from ssi.common import wire
 from ssi.common.wire import Message
 from ssi.host.cluster.access import HostAccess
-from ssi.monitor.listing import Choice, find_absent, list_nodes, list_processes, summarize
+from ssi.monitor.listing import (
+    Choice,
+    ProcessRow,
+    find_absent,
+    group_nodes,
+    list_nodes,
+    list_processes,
+    summarize,
+)
 from ssi.monitor.picture import Contact, Picture
 from ssi.monitor.tour import Tour
 from ssi.web.channel import Channel, race
@@ -15,6 +26,17 @@ ALIVE_S = 4.0
 
 MAX_ROWS = 500
 """A page gets no more processes; its filter finds the others."""
+MAX_CHIPS = 12
+"""As in nodes.js."""
+
+
+def _list_for_cards(rows: Sequence[ProcessRow]) -> Iterator[ProcessRow]:
+    """Yield the rows beyond the table's that the nodes' cards need."""
+    counts = collections.Counter[int]()
+    for index, row in enumerate(rows):
+        counts[row.process.node] += 1
+        if index >= MAX_ROWS and counts[row.process.node] <= MAX_CHIPS:
+            yield row
 
 
 class _Viewer:
@@ -50,13 +72,13 @@ class _Viewer:
 
     def _describe(self) -> Message:
         picture = self._picture
-        rows = list_processes(picture, self._choice)
+        rows, nodes = list_processes(picture, self._choice), list(list_nodes(picture))
         return {
             "name": picture.access.name, "contact": picture.contact, "summary": summarize(picture),
             "faults": picture.host.faults if picture.host else [],
-            "nodes": list(list_nodes(picture)), "absent": find_absent(picture),
+            "nodes": nodes, "groups": group_nodes(nodes), "absent": find_absent(picture),
             "processes": rows[:MAX_ROWS], "more": max(0, len(rows) - MAX_ROWS),
-            "events": list(picture.events),
+            "beyond": list(_list_for_cards(rows)), "events": list(picture.events),
             "page": self._tour.show(picture) if self._tour else None,
         }  # fmt: skip
 

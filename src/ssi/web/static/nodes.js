@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0-or-later
 // The cards of the nodes: figures, processes, buttons, and the end of a drag.
+// A large cluster has a map with a tile for each node, and cards only for the chosen nodes.
 
 import { byId, fill, reconcile, setAttribute, setText } from "./dom.js";
 import { DRAGGED, selectedPid, standFor } from "./selection.js";
 import { act } from "./server.js";
-import { on, picture } from "./state.js";
+import { listProcesses, on, picture } from "./state.js";
 import { openTerminal } from "./terminals.js";
 
 const MAX_CHIPS = 12;
 const BUSY = 10; // per cent of a CPU
+const MAX_CHOSEN = 3;
+
+let chosen = [];
 
 function showChip(chip, process) {
   const name = process.command.split(/:? /)[0].split("/").pop().slice(0, 16);
@@ -23,7 +27,7 @@ function showChip(chip, process) {
 }
 
 function showProcesses(card, node) {
-  const all = picture.processes.map((row) => row.process).filter((process) => process.node === node);
+  const all = listProcesses().filter((process) => process.node === node);
   // Chips stand by PID, so that they keep still under the pointer.
   const shown = all.filter((one, at) => at < MAX_CHIPS || one.pid === selectedPid).sort((a, b) => a.pid - b.pid);
   reconcile(card.querySelector(".chips"), "chip", shown, (process) => process.pid, showChip);
@@ -62,11 +66,11 @@ function acceptDrops(card, { node, state }) {
 }
 
 function showCard(card, row) {
-  const { node, state, note, usage } = row;
+  const { node, state, note, host, usage } = row;
   setAttribute(card, "aria-label", `node${node}`);
   setAttribute(card, "data-state", state);
   setText(card.querySelector("h2"), `node${node}`);
-  fill(card, { state, note });
+  fill(card, { state, note, host: host && `on ${host}` });
   card.querySelector(".figures").toggleAttribute("hidden", !usage);
   if (usage) {
     const rates = `load ${usage.loadavg.toFixed(2)} · disk ${row.disk} · network ${row.network}`;
@@ -79,6 +83,30 @@ function showCard(card, row) {
   acceptDrops(card, row);
 }
 
-on(["nodes", "processes", "selection"], () => {
-  reconcile(byId("nodes"), "node", picture.nodes, (row) => row.node, showCard);
-});
+function showTile(tile, row) {
+  const { node, state, usage } = row;
+  const label = `node${node}: ${state}${usage ? `, CPU ${usage.cpu}%` : ""}`;
+  setText(tile, node);
+  for (const name of ["title", "aria-label"]) setAttribute(tile, name, label);
+  setAttribute(tile, "data-state", state);
+  setAttribute(tile, "aria-pressed", chosen.includes(node));
+  tile.style.setProperty("--cpu", `${usage?.cpu ?? 0}%`);
+  tile.onclick = () => {
+    chosen = [...chosen.filter((other) => other !== node), node].slice(-MAX_CHOSEN);
+    show();
+  };
+  acceptDrops(tile, row);
+}
+
+function show() {
+  const { nodes, groups } = picture;
+  if (groups.length && !chosen.length) chosen = nodes.slice(0, MAX_CHOSEN).map((row) => row.node);
+  reconcile(byId("map"), "group", groups, (group) => group.name, (element, { name, rows }) => {
+    fill(element, { name });
+    reconcile(element.querySelector(".tiles"), "tile", rows, (row) => row.node, showTile);
+  });
+  const shown = nodes.filter((row) => !groups.length || chosen.includes(row.node));
+  reconcile(byId("nodes"), "node", shown, (row) => row.node, showCard);
+}
+
+on(["nodes", "processes", "beyond", "selection"], show);

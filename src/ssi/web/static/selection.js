@@ -3,13 +3,13 @@
 
 import { byId, reconcile, setText } from "./dom.js";
 import { act } from "./server.js";
-import { changed, listMembers, on, picture } from "./state.js";
+import { changed, listMembers, listProcesses, on } from "./state.js";
 
 export const DRAGGED = "application/x-ssi-pid";
 
 export let selectedPid = 0;
 
-const findSelected = () => picture.processes.find((row) => row.process.pid === selectedPid)?.process;
+const findSelected = () => listProcesses().find((process) => process.pid === selectedPid);
 
 /** Let the user select and drag process `pid` by `element`. */
 export function standFor(element, pid) {
@@ -24,7 +24,7 @@ export function standFor(element, pid) {
   };
 }
 
-on(["selection", "processes", "nodes"], () => {
+on(["selection", "processes", "beyond", "nodes"], () => {
   const process = findSelected();
   const advice = "Drag a process to another node, or select a process.";
   byId("selection").toggleAttribute("disabled", !process);

@@ -3,7 +3,7 @@
 
 export const picture = {
   name: "ssi", contact: "waiting", summary: "connecting", faults: [], nodes: [], absent: 1,
-  processes: [], more: 0, events: [], page: null,
+  groups: [], processes: [], beyond: [], more: 0, events: [], page: null,
 };
 
 export const options = { choice: { order: "cpu", search: "", tree: false }, tour: null };
@@ -20,3 +20,6 @@ export function on(parts, listener) {
 export function changed(...parts) {
   for (const one of listeners) if (one.parts.some((part) => parts.includes(part))) one.listener();
 }
+
+/** The processes of the table, and those that only a card shows. */
+export const listProcesses = () => [...picture.processes, ...picture.beyond].map((row) => row.process);

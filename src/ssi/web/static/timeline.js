@@ -45,7 +45,8 @@ function show() {
   if (panel.hidden) return;
   const events = picture.events.slice(-Math.max(1, Math.floor((panel.clientWidth - LEFT) / STEP) - 1));
   const named = events.flatMap((event) => [event.node, event.former || event.node]);
-  const nodes = [...new Set([...listMembers(), ...named])].sort((a, b) => a - b);
+  const quiet = picture.groups.length ? [] : listMembers(); // a large cluster has too many lanes
+  const nodes = [...new Set([...quiet, ...named])].sort((a, b) => a - b);
   const yOf = (node) => TOP + nodes.indexOf(node) * LANE;
   byId("lanes").replaceChildren();
   byId("lanes").setAttribute("width", xOf(events.length));
