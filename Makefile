@@ -81,7 +81,7 @@ demo: setup
 check: $(STAMP)
 	$(PYTEST) -m 'not slow' tests/lint tests/unit tests/simulation
 
-check-hosts: ALSO = hosts
+check-hosts: ALSO = test
 check-hosts: setup
 	bin/ssi build all
 	$(RUN_TESTS) tests/cluster/test_far_hosts.py -m 'not slow'
@@ -94,11 +94,11 @@ check-cluster: $(STAMP)
 	$(PYTEST) -m 'cluster and not slow and not hosts' tests
 
 # Many kernels on few CPUs.
-check-slow: ALSO = machines,hosts
+check-slow: ALSO = machines
 check-slow: setup
 	$(PYTEST) -m slow tests
 
-soak: ALSO = $(if $(filter-out 1,$(HOSTS)),hosts)
+soak: ALSO = $(if $(filter-out 1,$(HOSTS)),test)
 soak: setup
 	bin/ssi build all
 	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) SOAK_NODES=$(NODES) SOAK_HOSTS=$(HOSTS) \

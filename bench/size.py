@@ -18,10 +18,10 @@ from bench.workshop import time_way
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.requests import Remove
 from ssi.host.uml.process import group_members
-from support.clusters import Cluster
+from support.clusters import Cluster, wait_until
 
-SETTLE_S, SETTLE_EACH_S, IDLE_S = 15, 0.5, 16
-CALLS = 3
+SETTLE_S, IDLE_S, SERVICES_S = 15, 16, 1800
+CALLS = 5
 WRITE = "echo >>size && sync size"
 
 Figures = dict[tuple[str, str], float]
@@ -40,7 +40,7 @@ def time_verb(cluster: Cluster, *words: str) -> float:
 
 def measure_idle(cluster: Cluster, count: int) -> Figures:
     """Return the host's cost for each node, with its share of supervisor, switch and passt."""
-    time.sleep(SETTLE_S + SETTLE_EACH_S * count)
+    time.sleep(SETTLE_S)
     groups = (group_members(node["pid"]) for node in cluster.nodes().values())
     pids = [*find_own(cluster), *(pid for group in groups for pid in group)]
     before = read_cpu_s(pids)
@@ -55,8 +55,15 @@ def measure(cluster: Cluster, count: int) -> Figures:
     """Start the stopped cluster with `count` nodes and a fresh root, measure it, and stop it."""
     number = str(cluster.number)
     start_s = time_verb(cluster, "start", str(count), "-c", number, "--fresh", *NO_WINDOWS)
-    figures = {("start, per node", "s"): start_s / count, **measure_idle(cluster, count)}
-    for command in ("onall true", "ps -e", "onnode N true", "clreg set size 1"):
+    began = time.monotonic() - start_s
+    wait_until(cluster.is_settled, "init has run all rc.nodeup", timeout_s=SERVICES_S)
+    figures = {
+        ("start, per node", "s"): start_s / count,
+        ("start and all rc.nodeup, per node", "s"): (time.monotonic() - began) / count,
+        **measure_idle(cluster, count),
+    }
+    # The later commands end all nodes' rest, which keeps the host's CPUs busy for seconds.
+    for command in ("onnode N true", "ps -e", "clreg set size 1", "onall true"):
         way = "bash", command.replace("N", str(count))
         times = [time_way(cluster, "/", way) for _ in range(CALLS)]
         figures[f"`{command}`", "ms"] = statistics.median(times)
@@ -74,7 +81,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
 def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 16, 32])
+    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 16, 32, 64])
     first, *others = parser.parse_args().nodes
     with running(1) as cluster:
         cluster.ssi("stop", str(cluster.number))

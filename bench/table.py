@@ -27,11 +27,11 @@ from ssi.host.paths import TOP
 BENCHES = (
     "start", "recovery", "idle", "modes", "network", "ics", "streams", "coherence", "operations",
     "ps", "move", "connections", "address", "localhost", "levelling", "building", "jobs", "files",
-    "size",
+    "size", "protocols",
 )  # fmt: skip
 RESULTS = TOP / "build/bench"
 PAGE = TOP / "bench/figures.md"
-TIMEOUT_S = 1200
+TIMEOUT_S = 2400
 
 HEAD = """\
 # Figures

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
 /*
- * controld: loaded into dlm_controld, to drop its syslog, refuse users, and order its events.
- * dlm_controld also writes its whole log to a file of the ramdisk.
+ * controld: loaded into dlm_controld, to drop its syslog, refuse users, order its events, and
+ * skip outdated messages. dlm_controld also writes its whole log to a file of the ramdisk.
  *
  * The C library's syslog() blocks when the reader of /dev/log blocks. That reader may be writing to
  * the root, and the root waits for dlm_controld. If /dev/log has no reader, syslog() writes to the
@@ -14,10 +14,14 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <stdarg.h>
+#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
 #include <syslog.h>
 #include <time.h>
 #include <unistd.h>
@@ -28,6 +32,27 @@ enum { CS_OK = 1, CS_ERR_TRY_AGAIN = 6 };
 
 enum { MAX_GROUPS = 256 };
 #define NEVER INT64_MAX
+
+enum { FEW = 8 }; /* as in common/nodes.py */
+enum { JOIN_EACH_MS = 50 };
+
+/* The beginning of a message in version 3 of dlm_controld's protocol; only a START has the counts. */
+enum { VERSION = 3, GREETING = 1, START = 2, NACK = 4 };
+struct head {
+	uint16_t version[3], type;
+	uint32_t addresses[3], flags, data[4];
+	uint32_t sizes[4], members, joined, removed, failed;
+};
+
+/* A message that waits, because the next one may replace it. */
+static struct held {
+	uint64_t group;
+	int order;
+	size_t length;
+	char bytes[1024];
+} greeting, start;
+static int64_t start_due_ms;
+static bool is_dispatching, has_loop, awaits_joiners;
 
 void __syslog_chk(int priority, int flag, const char *format, ...);
 int cpg_fd_get(uint64_t group, int *fd);
@@ -118,6 +143,38 @@ static int64_t peek_time(uint64_t group)
 	return sent.tv_sec * 1000000000 + sent.tv_nsec;
 }
 
+/* After a round trip, corosync has the daemon's message before any later one of a lockspace. */
+static int send_now(uint64_t group, int order, const struct iovec *parts, unsigned int count)
+{
+	const int result = multicast(group, order, parts, count);
+	unsigned int node;
+
+	if (result == CS_OK && group == groups[0])
+		(void)get_node(group, &node);
+	return result;
+}
+
+static void release(struct held *held)
+{
+	const struct iovec part = { held->bytes, held->length };
+
+	while (held->length && send_now(held->group, held->order, &part, 1) == CS_ERR_TRY_AGAIN)
+		usleep(10000);
+	held->length = 0;
+}
+
+static int dispatch_one(uint64_t group, int how)
+{
+	int result;
+
+	is_dispatching = true;
+	result = dispatch(group, how);
+	is_dispatching = false;
+	if (greeting.length && peek_time(greeting.group) == NEVER)
+		release(&greeting);
+	return result;
+}
+
 /*
  * dlm_controld has a group of its own and one for each lockspace, and relies on one order of all
  * their events (docs/internals/quorum.md). So a group gets its next event only if no other group
@@ -129,22 +186,82 @@ int cpg_dispatch(uint64_t group, int how)
 	int result;
 
 	if (how != DISPATCH_ALL)
-		return dispatch(group, how);
+		return dispatch_one(group, how);
 	sent = peek_time(group);
 	for (size_t i = 0; i < group_count; i++)
 		if (groups[i] != group && peek_time(groups[i]) < sent)
 			return CS_OK;
-	result = dispatch(group, DISPATCH_ONE_NONBLOCKING);
+	result = dispatch_one(group, DISPATCH_ONE_NONBLOCKING);
 	return result == CS_ERR_TRY_AGAIN ? CS_OK : result;
 }
 
-/* After a round trip, corosync has the daemon's message before any later one of a lockspace. */
+static int hold(struct held *held, uint64_t group, int order, const struct iovec *part)
+{
+	*held = (struct held){ .group = group, .order = order, .length = part->iov_len };
+	memcpy(held->bytes, part->iov_base, part->iov_len);
+	return CS_OK;
+}
+
+static unsigned count_ring(void)
+{
+	struct stat directory;
+
+	return stat("/sys/kernel/config/dlm/cluster/comms", &directory) ? 0 : (unsigned)directory.st_nlink - 2;
+}
+
+static int64_t now_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+/*
+ * Each member answers each joiner with a greeting and a START, so a large start would cost the cube of
+ * the nodes. So one of each serves all events that wait, and a START also waits a moment while
+ * other nodes of the ring have yet to join; dlm_controld itself skips the START of an outdated change.
+ */
 int cpg_mcast_joined(uint64_t group, int order, const struct iovec *parts, unsigned int count)
 {
-	const int result = multicast(group, order, parts, count);
-	unsigned int node;
+	struct head head = { 0 };
+	unsigned ring = 0;
 
-	if (result == CS_OK && group == groups[0])
-		(void)get_node(group, &node);
-	return result;
+	if (count == 1 && parts->iov_len <= sizeof(start.bytes))
+		memcpy(&head, parts->iov_base, parts->iov_len < sizeof(head) ? parts->iov_len : sizeof(head));
+	if (head.type == GREETING || (head.type == START && head.version[0] == VERSION))
+		ring = count_ring();
+	if (ring > FEW && head.type == GREETING && is_dispatching) {
+		if (memcmp(greeting.bytes, parts->iov_base, parts->iov_len))
+			release(&greeting);
+		return hold(&greeting, group, order, parts);
+	}
+	release(&greeting);
+	if (ring > FEW && head.type == START && !(head.flags & NACK) && (!start.length || start.group == group)) {
+		start.length = 0;
+		start_due_ms = now_ms() + JOIN_EACH_MS * ring;
+		awaits_joiners = !head.removed && head.members < ring;
+		if (has_loop)
+			return hold(&start, group, order, parts);
+	}
+	if (start.group == group)
+		release(&start);
+	return send_now(group, order, parts, count);
+}
+
+/* Only dlm_controld's main loop polls more than two descriptors. */
+int poll(struct pollfd *fds, nfds_t count, int timeout_ms)
+{
+	if (count > 2) {
+		const int64_t left_ms = start.length ? start_due_ms - now_ms() : NEVER;
+
+		has_loop = true;
+		if (left_ms <= 0 || (start.length && !awaits_joiners && peek_time(start.group) == NEVER)) {
+			release(&greeting);
+			release(&start);
+		} else if (start.length && (timeout_ms < 0 || left_ms < timeout_ms)) {
+			timeout_ms = (int)left_ms;
+		}
+	}
+	return (int)syscall(SYS_poll, fds, count, timeout_ms);
 }

@@ -37,7 +37,7 @@
 #include <unistd.h>
 
 enum { MAGIC = 0xC070, ROTATIONS = 10 };
-enum { PAUSE_PER_PAIR_US = 200 }; /* as in src/ssi/common/totem.py */
+enum { PAUSE_PER_PAIR_US = 500 }; /* as in src/ssi/common/totem.py */
 enum { TOKEN, MULTICAST, MERGE, JOIN };
 
 struct ring {

@@ -3,16 +3,25 @@
 
 import os
 import signal
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from ssi.common.nodes import FEW
 from support.clusters import run_in_ramdisk, started, wait_until
+from support.tree import find_tool
 
 pytestmark = pytest.mark.long
 
 LAST = FEW + 2
+
+ADD_JOURNALS = """
+import asyncio, sys
+sys.path.insert(0, "/usr/lib/ssi")
+from ssi.node.userland.journals import add_journals
+asyncio.run(add_journals(18))
+"""
 
 FILL = """
 import subprocess
@@ -44,6 +53,17 @@ def test_joiners_form_one_ring_and_a_failed_joiner_ends_no_other(ssi):
         assert len(cluster.run(1, "sh", "-c", "cat /root/last.*").split()) == LAST - 1
 
 
+def test_added_journals_pass_fsck(ssi):
+    with started(ssi, 1) as cluster:
+        done = cluster.try_run(1, "python3", "-c", ADD_JOURNALS, ramdisk=True)
+        assert done.status == 0, done
+        ssi("stop", str(cluster.number))
+        image = ssi.person.state / f"ssi/{cluster.number}/root.img"
+        argv = [find_tool("fsck.gfs2", "gfs2-utils"), "-nv", image]
+        said = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
+        assert "jid=17: Journal is clean" in said
+
+
 def test_a_node_joins_a_cluster_whose_state_has_a_megabyte(ssi):
     with started(ssi, 1) as cluster:
         cluster.python(1, FILL)
@@ -72,3 +92,10 @@ def test_one_node_survives_the_crash_of_23(ssi):
         cluster.crash(1, *range(3, 25))  # node 2 has mounted before node 1 added 8 journals
         assert cluster.run(2, "cat", "/root/kept") == "kept\n"
         wait_until(lambda: cluster.run(2, "cluster") == "2\n", "node 2 is alone")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", 10 * [32])
+def test_32_nodes_start_ten_times(ssi, count):
+    with started(ssi, count) as cluster:
+        assert cluster.sees_all(*range(1, count + 1))

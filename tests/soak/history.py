@@ -10,6 +10,8 @@ import os
 import time
 
 NODES = tuple(range(1, int(os.environ.get("SOAK_NODES", "3")) + 1))
+WORKING = NODES[:: max(1, len(NODES) // 4)]
+"""The nodes with workers, whose commands and moves go to all nodes. More would swamp two CPUs."""
 
 BEGUN = "begun"
 """The operation is under way; the text names its present step."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from soak import checks, faults, growth, probes, workers
 from soak.admission import DEATHS, SERVED
-from soak.history import NODES, Sample, steady_time
+from soak.history import NODES, WORKING, Sample, steady_time
 from soak.journal import Journal
 from soak.node.main import WORKLOADS
 from soak.node.places import END, USER
@@ -131,7 +131,7 @@ class Run:
 
     def _boot(self, dead: set[int]) -> None:
         self._require_nodes(set(NODES) - dead)
-        for node in dead:
+        for node in dead & self._workers.keys():
             self._workers.pop(node).close()
         if dead:
             self._cluster.add(*dead)
@@ -140,7 +140,7 @@ class Run:
         """Wait until the cluster is whole and both services work, and end the faults there."""
         cluster = self._cluster
         self._wait(lambda: probes.find_unready(cluster), "all nodes are ready")
-        for node in sorted(set(NODES) - set(self._workers)):
+        for node in sorted(set(WORKING) - set(self._workers)):
             name, seed = f"{node}.{next(self._starts)}", self._settings.seed
             self._workers[node] = workers.NodeWorkers(cluster, self._journal, node, name, seed)
         self._await_pending("move")

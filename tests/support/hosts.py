@@ -7,6 +7,7 @@ A host sees neither ssi nor its images. Its address is link-local, so no packet 
 import contextlib
 import fcntl
 import os
+import re
 import shutil
 import signal
 import struct
@@ -58,11 +59,28 @@ def _set_up(device, address):
     return f"ip link set {device} up mtu 9000; ip address add {address}/64 dev {device} nodad"
 
 
+def _unpack_sshd(directory):
+    """Return the command of Debian's sshd. An installed sshd would listen on all addresses."""
+    apt = "apt-get", "-oAPT::Sandbox::User=root", "-oAcquire::Retries=3"
+    asking = [*apt, "-s", "install", "--no-install-recommends", "openssh-server"]
+    libraries = re.findall(r"(?m)^Inst (lib\S+) \(", subprocess.check_output(asking, text=True))
+    subprocess.run(
+        [*apt, "-qq", "download", "openssh-server", *libraries], cwd=directory, check=True
+    )
+    for package in directory.glob("*.deb"):
+        subprocess.run(["dpkg-deb", "-x", package, directory], check=True)
+    helpers = directory.glob("usr/lib/openssh/sshd-*")
+    return [
+        "env", f"LD_LIBRARY_PATH={directory}/usr/lib/x86_64-linux-gnu", directory / "usr/sbin/sshd",
+        *SSHD, *(f"-o{path.name.replace('-', '')}path={path}" for path in helpers),
+    ]  # fmt: skip
+
+
 class Host:
-    def __init__(self, person, name, directory):
+    def __init__(self, person, name, directory, sshd):
         self.name, self.home = name, directory / name
         self.device = f"s{os.getpid()}{name}"
-        self._person, self._directory = person, directory
+        self._person, self._directory, self._sshd = person, directory, sshd
         self._stack = contextlib.ExitStack()
         self._init = self._cable = None
 
@@ -75,11 +93,11 @@ class Host:
     def boot(self):
         """Switch the host on, after a power failure if it runs."""
         self.close()
-        person, sshd = self._person, find_tool("sshd", "openssh-server")
+        person = self._person
         parent = self._start(
             "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", BOOT, "sh",
             self.home, person.home, person.top, *person.prefix[:-1], "--pdeathsig=KILL",
-            sshd, *SSHD, f"-h{person.home}/.ssh/key", stdout=subprocess.PIPE,
+            *self._sshd, f"-h{person.home}/.ssh/key", stdout=subprocess.PIPE,
         )  # fmt: skip
         assert parent.stdout.readline()
         self._init = int(Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text())
@@ -132,15 +150,20 @@ class Host:
 @contextlib.contextmanager
 def far_hosts(person, count):
     """Yield hosts a, b, c…, which the person's ssh knows by these names."""
-    if count and person.uid is None:
+    if not count:
+        yield []
+        return
+    if person.uid is None:
         pytest.skip("only root can make far hosts")
+    find_tool("ip", "iproute2")
     with contextlib.ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ssi-hosts-")))
-        hosts = [Host(person, chr(ord("a") + index), directory) for index in range(count)]
-        if hosts:
-            compile_program(Path(__file__).with_name("cable.c"), directory / "cable")
-            _configure(person, hosts)
-            stack.callback(shutil.rmtree, person.home / ".ssh")
+        # Each host has its own /tmp.
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")))
+        sshd = _unpack_sshd(directory)
+        hosts = [Host(person, chr(ord("a") + index), directory, sshd) for index in range(count)]
+        compile_program(Path(__file__).with_name("cable.c"), directory / "cable")
+        _configure(person, hosts)
+        stack.callback(shutil.rmtree, person.home / ".ssh")
         for host in hosts:
             stack.enter_context(contextlib.closing(host)).boot()
         yield hosts

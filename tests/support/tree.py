@@ -42,7 +42,9 @@ def list_scripts(*interpreters: str) -> Iterator[Path]:
 
 def find_tool(name: str, package: str) -> str:
     """Return the path of program `name`. Without it CI fails, and a person's test is skipped."""
-    directories = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
+    directories = os.pathsep.join(
+        [str(Path(sys.executable).parent), os.environ.get("PATH", ""), "/sbin"]
+    )
     found = shutil.which(name, path=directories)
     if found:
         return found

@@ -141,6 +141,12 @@ class Admit(Tagged, kind="admit"):
     """The node may start the locks and mount the root."""
 
 
+class Hold(Tagged, kind="hold"):
+    """Whether the node is to wait after its mount, for the other joiners of a large cluster."""
+
+    holds: bool
+
+
 class Vote(Tagged, kind="vote"):
     """The node is the founder, and takes its vote before it mounts the root."""
 

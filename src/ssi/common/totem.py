@@ -16,7 +16,7 @@ PORT = 905
 TOKEN_MS = 2000
 """The default time after which a ring misses a silent node."""
 
-PAUSE_PER_PAIR_S = 0.0002
+PAUSE_PER_PAIR_S = 0.0005
 
 _JOIN = struct.Struct("<4sxIIIIIQ")
 """The kind; sender and receiver of the packet; sender, two list lengths and ring of the join."""

@@ -27,7 +27,6 @@ class Need(enum.Enum):
     BUILD = "build"
     TEST = "test"
     MACHINES = "machines"
-    HOSTS = "hosts"
     EXTRA = "extra"
     OFFER = "offer"
 
@@ -59,11 +58,7 @@ def parse_packages(text: str) -> list[Package]:
 
 def read_packages(*, shipped: bool = False) -> list[Package]:
     """Return the packages for virtual nodes; with `shipped`, omit the packages for compiling."""
-    listed = [
-        one
-        for one in parse_packages(LIST.read_text())
-        if one.need not in {Need.MACHINES, Need.HOSTS}
-    ]
+    listed = [one for one in parse_packages(LIST.read_text()) if one.need is not Need.MACHINES]
     return [one for one in listed if not (shipped and one.name in FOR_SOURCES)]
 
 

@@ -15,9 +15,9 @@ from ssi.common.machine import Charter
 from ssi.host.build.options import Report
 from ssi.host.build.overlay import OURS, render_hosts
 from ssi.host.paths import CHARTER, SHIPPED
-from ssi.node.userland.root import JOURNAL_MIB
 from ssi.provision import disks, table
 
+JOURNAL_MIB = 32
 PARTS = ("boot", "home", "opt", "srv", "usr", "usr/local", "var", "var/log")
 """Directories that are copied even if they are file systems of their own."""
 

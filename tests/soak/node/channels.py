@@ -11,7 +11,7 @@ import os
 import socket
 import struct
 
-from soak.history import NODES
+from soak.history import WORKING
 from soak.node.counters import IPC_CREAT, KEY
 from soak.node.places import SHARED
 from soak.node.worker import Worker, call
@@ -22,7 +22,7 @@ MQ_BYTES = 8192
 
 def _begin(worker: Worker) -> list[str]:
     """Choose the next target in turn; return the words for that target."""
-    worker.target = (worker.target or worker.node) % len(NODES) + 1
+    worker.target = WORKING[(WORKING.index(worker.target or worker.node) + 1) % len(WORKING)]
     worker.step(f"send to node{worker.target}")
     return [worker.word() for _ in range(3)]
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from typing import IO
 
-from soak.history import NODES
+from soak.history import WORKING
 from soak.node.places import END, SHARED
 from soak.node.worker import Failed, Refused, Worker, Wrong, expect
 
@@ -127,4 +127,4 @@ def list_processes(worker: Worker) -> None:
     pids = collections.Counter(line.split()[0] for line in listing.splitlines())
     expect([pid for pid, count in pids.items() if count > 1], [], Wrong)
     nodes = sorted({int(node) for node in re.findall(r"soak\.node\.main (\d+)", listing)})
-    expect(nodes, list(NODES), Refused if time.monotonic() - began > SILENT_S else Failed)
+    expect(nodes, list(WORKING), Refused if time.monotonic() - began > SILENT_S else Failed)

@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 
-from soak.history import FAILED, NODES, Operation
+from soak.history import FAILED, NODES, WORKING, Operation
 from soak.node import channels, commands, counters, moves, network
 from soak.node.places import LOG, STOP, STOPPED
 from soak.node.worker import Worker, call
@@ -66,7 +66,7 @@ def _work(worker: Worker, receivers: dict[str, Action]) -> None:
         time.sleep(1)
         return
     action, pause_s = WORKLOADS[worker.workload]
-    pause_s *= len(NODES) / 3  # more nodes bring no more CPUs
+    pause_s *= len(NODES) / len(WORKING)  # each further node makes an operation dearer
     shortest = 0.0
     while _rest(pause_s * worker.random.uniform(shortest, shortest + 1)) and worker.perform(action):
         shortest = 0.5

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from ssi.common import totem
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.common.half import STORAGE_NODES
+from ssi.common.hostmessages import Hold
 from ssi.common.nodes import FEW, fold_nodes
 from ssi.host.cluster.member import Member, explain_panic, read_tail
 from ssi.host.net.datagram import render_datagram
@@ -83,11 +84,29 @@ class Starting:
             await supervisor.changes.wait_within(
                 self._timeout_s, lambda: not supervisor.journals.are_awaited
             )
-        await self._convene()
+        joiners = [member for boot in boots if (member := boot.result())]
+        await self._mount_all(joiners)
         async with asyncio.TaskGroup() as group:
-            for boot in boots:
-                if member := boot.result():
-                    group.create_task(self._wait_up(member))
+            for member in joiners:
+                group.create_task(self._wait_up(member))
+
+    async def _mount_all(self, joiners: Sequence[Member]) -> None:
+        """Let no joiner's services slow the mounts, which GFS2 allows only one at a time."""
+
+        def count_mounting() -> int:
+            return sum(self._is_well(one) and one.phase in {"ring", "locks"} for one in joiners)
+
+        for member in joiners:
+            member.virtual.line.post(Hold(holds=True))
+        await self._convene()
+        while left := count_mounting():
+            # A joiner that is stuck holds the others up only for a while.
+            patience_s = self._timeout_s if left == len(joiners) else BOOT_S
+            changes = self._supervisor.changes
+            if not await changes.wait_within(patience_s, lambda: count_mounting() < left):
+                break
+        for member in joiners:
+            member.virtual.line.post(Hold(holds=False))
 
     async def _boot_apart(self, node: int) -> Member | None:
         """Boot a node until it has a ring of its own; return None if the node has failed."""

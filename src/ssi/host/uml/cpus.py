@@ -29,6 +29,8 @@ FULL, IDLE = 0.1, 0.5
 """The idle shares of an overloaded CPU and of a lightly loaded CPU."""
 ALONE = 0.8
 """A node that gets this share of its CPU has no competitor, and stays."""
+RESTS = 0.02
+"""A node that uses less relieves no CPU, and would crowd the other one later."""
 
 _TICKS = os.sysconf("SC_CLK_TCK")
 _IDLE = slice(3, 5)
@@ -95,7 +97,7 @@ def find_free(shares: Mapping[int, float]) -> tuple[int, set[int]]:
 
 def find_crowded(used: Mapping[int, float]) -> int:
     """Return the process group to rebind, given each group's CPU share; 0 if none."""
-    crowded = [group for group, share in used.items() if share < ALONE]
+    crowded = [group for group, share in used.items() if RESTS < share < ALONE]
     return max(crowded, key=used.__getitem__, default=0)
 
 

@@ -29,6 +29,7 @@ from ssi.node.cluster.state.operation import Operation
 from ssi.node.cluster.state.replica import (
     Answer,
     Do,
+    Encoder,
     GroupMessage,
     Poll,
     Receipt,
@@ -81,6 +82,8 @@ class Cluster:
         self._members = members
         self._host = host
         self._said: Membership | None = None
+        self.has_predecessor = SAVED.exists()
+        """Whether an earlier ssid of this boot has taken part in the cluster."""
         self._replica = Replica(node, _read_saved())
         self._notified = State()
         self._knew: Snapshot | None = None
@@ -96,6 +99,7 @@ class Cluster:
         self._reported: dict[int, str] = {}
         """The last boot of each node whose death this node has proposed."""
         self._saved: Snapshot | None = None
+        self._encoder = Encoder()
         self._unsent: list[GroupMessage] = []
         self._is_dispatching = False
         self._queue: deque[bytes] = deque()
@@ -244,7 +248,7 @@ class Cluster:
     def _save(self, known: Snapshot) -> None:
         if known is not self._saved:
             self._saved = known
-            replace_file(SAVED, wire.encode(known))
+            replace_file(SAVED, self._encoder.encode(known))
             self._notify(known.state)
 
     def _notify(self, now: State) -> None:

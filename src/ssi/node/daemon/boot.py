@@ -12,6 +12,7 @@ from ssi.common.errors import SsiError
 from ssi.common.hostmessages import (
     AddJournals,
     Admit,
+    Hold,
     JournalsAdded,
     NeedJournal,
     PhaseName,
@@ -29,6 +30,7 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.members import Members
 from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
 from ssi.node.userland import root
+from ssi.node.userland.journals import add_journals
 from ssi.node.userland.launcher import check_program
 from ssi.node.userland.logs import kernellog
 
@@ -59,6 +61,9 @@ class Boot:
         host.on(Admit, lambda _: self._admitted.set())
         self._journal_made = asyncio.Event()
         host.on(Vote, lambda _: members.claim_vote(first=not restarted))
+        self._released = asyncio.Event()
+        self._released.set()
+        host.on(Hold, lambda hold: self._released.clear() if hold.holds else self._released.set())
         host.on(AddJournals, self._on_journals)
 
     def _report(self, phase: PhaseName) -> None:
@@ -130,7 +135,7 @@ class Boot:
 
     async def _add_journals(self, wanted: int) -> None:
         try:
-            await root.add_journals(wanted)
+            await add_journals(wanted)
         except SsiError as error:
             self._host.send(Trouble(str(error)))
         else:
@@ -138,6 +143,7 @@ class Boot:
 
     async def _open(self, open_userland: Callable[[], Awaitable[None]]) -> None:
         self._report("mounted")
+        await self._released.wait()
         claim_range(self._settings.node)
         self._group.create_task(maintain_range(self._settings.node))
         claim_identifiers(self._cluster)

@@ -139,7 +139,7 @@ class ProcessSpace:
         view = (await self._cluster.wait_known()).view
         async with asyncio.TaskGroup() as group:
             # A node that is coming up has no such process, and may be waiting for this node.
-            for node in view.alive - {self._cluster.node}:
+            for node in view.alive - {self._cluster.node} - view.list_younger(self._cluster.node):
                 if view.state_of(node) is not NodeState.COMINGUP:
                     group.create_task(self._held.hold_all(node))
                     group.create_task(self._groups.ask(node))

@@ -22,10 +22,6 @@ USERLAND = Path("/run/userland.ns")
 
 GFS2 = Path("/sys/fs/gfs2")
 
-META = Path("/run/ssi/meta")
-JOURNAL_MIB = 32
-"""The smallest journal of gfs2_jadd: with 8, gfs2_jadd says "bad journal size" and exits 0."""
-
 MS_NOATIME = 1024
 
 BLOCKS = Path("/sys/block")
@@ -136,23 +132,6 @@ async def mount_root(device: str) -> None:
         for name, percent in MAY_WAIT.items():
             (VM / name).write_text(f"{percent}\n")
     await asyncio.to_thread(_mount, device)
-
-
-async def add_journals(wanted: int) -> None:
-    """Ensure that the mounted root has at least `wanted` journals, and this kernel knows them."""
-    META.mkdir(exist_ok=True)
-    await run("mount", "-t", "gfs2meta", os.fspath(SYSROOT), os.fspath(META))
-    try:
-        missing = wanted - len(list((META / "jindex").glob("journal*")))
-    finally:
-        await run("umount", os.fspath(META))
-    if missing > 0:
-        await run("gfs2_jadd", "-j", str(missing), "-J", str(JOURNAL_MIB), os.fspath(SYSROOT))
-    for path in GFS2.glob("*/new_journals"):  # a stock kernel lacks the file
-        try:
-            await asyncio.to_thread(path.write_text, "1")
-        except OSError as error:
-            raise SsiError(f"{path}: {error.strerror}") from error
 
 
 async def enter_userland(node: int, life: str) -> None:

@@ -46,3 +46,4 @@ def test_one_that_has_its_cpu_for_itself_stays() -> None:
     assert find_crowded({11: 0.97}) == 0
     assert find_crowded({11: 0.5, 12: 0.4}) == 11
     assert find_crowded({11: 0.95, 12: 0.03}) == 12
+    assert find_crowded({11: 0.95, 12: 0.01}) == 0

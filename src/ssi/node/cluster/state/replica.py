@@ -142,6 +142,22 @@ class Snapshot(Record):
         return Snapshot(state, self.index + 1, {**self.marks, sender: mark})
 
 
+class Encoder:
+    """Encodes snapshots as the wire does, but an unchanged part of the state only once."""
+
+    def __init__(self) -> None:
+        self._parts: dict[str, tuple[object, bytes]] = {}
+
+    def encode(self, known: Snapshot) -> bytes:
+        """Return a snapshot as one line."""
+        for name, part in vars(known.state).items():
+            if name not in self._parts or self._parts[name][0] is not part:
+                self._parts[name] = part, wire.encode({name: part})[1:-2]
+        parts = b",".join(text for _, text in self._parts.values())
+        rest = wire.encode({"index": known.index, "marks": known.marks})
+        return b'{"state":{%b},%b' % (parts, rest[1:])
+
+
 class Replica:
     """One member's copy of the state."""
 

@@ -121,6 +121,14 @@ class View(Record):
         """Return the last transition of `node` that is remembered."""
         return next((each for each in reversed(self.transitions) if each.node == node), None)
 
+    def list_younger(self, node: int) -> set[int]:
+        """Return the nodes that have come up since `node` began its first and only boot."""
+        first = self.last_of(node)
+        if not first or first.was is not NodeState.NEVERUP:
+            return set()
+        later = (one for one in self.transitions if one.number > first.number)
+        return {one.node for one in later if one.was is NodeState.COMINGUP}
+
     @property
     def last(self) -> int:
         """The number of the last transition, 0 before the first."""

@@ -320,7 +320,8 @@ class Segments:
         self._on_readable()
         try:
             # The previous ssid may have received a change without passing the change on.
-            await self._ask_others(Detached())
+            if self._cluster.has_predecessor:
+                await self._ask_others(Detached())
             while True:
                 await wait_at_most(LINGER_S if self._used else None, self._check_due.wait())
                 self._check_due.clear()

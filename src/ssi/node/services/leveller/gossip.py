@@ -7,7 +7,7 @@ import math
 import random
 from collections.abc import Collection, Iterable, Mapping
 
-from ssi.common.nodes import NodeNumber
+from ssi.common.nodes import FEW, NodeNumber
 from ssi.common.wire import Record, Value
 from ssi.node.base.rest import SLOWER
 from ssi.node.services.leveller.choice import Load
@@ -81,6 +81,11 @@ class Gossip:
                 self.put(one.node, one.load, now_s - max(0.0, one.age_s), rests=one.rests)
 
     def choose_listeners(self, members: Collection[int]) -> list[int]:
-        """Return the nodes to tell in this round."""
-        others = sorted(set(members) - {self._node})
+        """Return the nodes to tell in this round.
+
+        Each listener costs a connection, so a large cluster's are 1, 2, 4, 8… places ahead.
+        """
+        others = sorted(set(members) - {self._node}, key=lambda node: (node < self._node, node))
+        if len(members) > FEW:
+            others = [others[2**power - 1] for power in range(len(others).bit_length())]
         return random.sample(others, min(LISTENERS, len(others)))

@@ -5,13 +5,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import time
 from collections.abc import Callable, Collection, Sequence
 
 from ssi.common.errors import SsiError
+from ssi.common.nodes import FEW
 from ssi.common.wire import Record
 from ssi.node.base.pids import origin_of
-from ssi.node.base.rest import REST
+from ssi.node.base.rest import REST, SLOWER
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -21,6 +23,8 @@ from ssi.node.services.leveller.gossip import Gossip, Rumor
 from ssi.node.services.leveller.measuring import Meter
 
 GOSSIP_S = 1.0
+IDLE = 0.5
+"""CPUs that the processes of an idle node want at most."""
 SETTLES_S = 1.5
 """A node's measurement includes a process this long after the process was sent there."""
 
@@ -62,13 +66,18 @@ class Loads:
         """The nodes that may have work."""
         return self._cluster.state.view.members
 
+    @property
+    def _rests(self) -> bool:
+        """Whether this node gossips rarely. Any change of the state wakes all nodes."""
+        return bool(REST) or (len(self.members) > FEW and self.meter.load.wanted < IDLE)
+
     async def _on_loads(self, request: SpreadLoads, _: Call) -> Sequence[Rumor]:
         self._gossip.merge(request.loads, time.monotonic())
-        return self._render() if REST else ()
+        return self._render() if self._rests else ()
 
     def _put_own(self) -> None:
         seen_s = time.monotonic() if REST else self.meter.measured_s
-        self._gossip.put(self._cluster.node, self.meter.load, seen_s, rests=bool(REST))
+        self._gossip.put(self._cluster.node, self.meter.load, seen_s, rests=self._rests)
 
     def _render(self) -> list[Rumor]:
         self._put_own()
@@ -119,9 +128,13 @@ class Loads:
 
     async def run(self) -> None:
         """Send the known loads to one or two other nodes after each `measured`, until cancelled."""
-        while True:
+        rests = True
+        for turn in itertools.count(1):
             await self.measured.wait()
             self.measured.clear()
+            rested, rests = rests, self._rests
+            if rested and rests and not REST and turn % SLOWER:
+                continue
             request = SpreadLoads(self._render())
             listeners = self._gossip.choose_listeners(self.members)
             await asyncio.gather(*(self._send(node, request) for node in listeners))

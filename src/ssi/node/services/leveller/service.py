@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.nodes import FEW
 from ssi.common.watch import IN_OPEN, Watch
 from ssi.common.wire import Value
 from ssi.node.base.caller import Caller, Pid
@@ -141,7 +142,8 @@ class Leveller:
         self._placing.programs.local = await by_own_thread(find_local)
         async with asyncio.TaskGroup() as group:
             for work in (
-                self.loads.run(), self._watch(), self._watch_forks(), self._level(), _prepare(),
+                self.loads.run(), self._watch(), self._watch_forks(), self._level(),
+                _prepare(self.loads),
             ):  # fmt: skip
                 group.create_task(work)
 
@@ -430,8 +432,10 @@ class Leveller:
         )  # fmt: skip
 
 
-async def _prepare() -> None:
+async def _prepare(loads: Loads) -> None:
     """Let CRIU probe the kernel while there is time: the first move would wait for the probe."""
     await asyncio.sleep(PREPARE_S)
+    if len(loads.members) > FEW:  # all would probe at once, and most never see a move
+        return
     with contextlib.suppress(SsiError):
         await criu.learn_kernel()

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 from pathlib import Path
@@ -14,10 +15,13 @@ from ssi.node.base.logs import NodeLog
 MESSAGES = "/dev/kmsg"
 LEVELS = Path("/proc/sys/kernel/printk")
 WARNING = 4
+AT_ONCE = 100
 RECORD = 8192
 """Bytes; longer records cannot be read."""
 
 _RECORD = re.compile(r"(\d+),\d+,\d+,[^;]*;([^\n]*)", re.ASCII)
+_ROUTINE = re.compile(r"dlm: (connecting to|got connection from|version \w+ for node) \d")
+"""The DLM logs these as errors, for each pair of nodes."""
 
 
 def quiet_console() -> None:
@@ -33,7 +37,7 @@ def parse_record(record: str) -> str | None:
     """Return the text of a kernel log record; None unless the record is a warning or an error."""
     found = _RECORD.match(record)
     # The facility is above the three bits of the level: 0 is the kernel.
-    if not found or int(found[1]) > WARNING:
+    if not found or int(found[1]) > WARNING or _ROUTINE.match(found[2]):
         return None
     return found[2]
 
@@ -45,13 +49,11 @@ async def follow(log: NodeLog, *, at_end: bool) -> None:
         os.lseek(fd, 0, os.SEEK_END)
 
     def read() -> None:
-        try:
-            record = os.read(fd, RECORD).decode(errors="replace")
-        except (BlockingIOError, BrokenPipeError):  # the latter: records were overwritten
-            return
-        text = parse_record(record)
-        if text is not None:
-            log.add_line(now_us(), "kernel", text)
+        with contextlib.suppress(BlockingIOError, BrokenPipeError):  # records were overwritten
+            for _ in range(AT_ONCE):
+                text = parse_record(os.read(fd, RECORD).decode(errors="replace"))
+                if text is not None:
+                    log.add_line(now_us(), "kernel", text)
 
     loop = asyncio.get_running_loop()
     loop.add_reader(fd, read)

@@ -14,6 +14,7 @@ from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, decode, encode
 from ssi.node.cluster.state.replica import (
     Do,
+    Encoder,
     GroupMessage,
     Poll,
     Receipt,
@@ -22,6 +23,7 @@ from ssi.node.cluster.state.replica import (
     condense,
     parse_message,
 )
+from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.timeline import RecordMove
 
 MOST = 5
@@ -347,3 +349,10 @@ def test_a_joiner_skips_an_invalid_operation_as_the_others_do() -> None:
 def test_refuses(message: Message) -> None:
     with pytest.raises(ProtocolError):
         parse_message(encode(message))
+
+
+def test_the_encoder_writes_what_the_wire_writes() -> None:
+    encoder, known = Encoder(), Snapshot(State(), 0, {})
+    for number in 1, 2:
+        known = known.apply(1, Do(1, number, make_operation(number)))
+        assert encoder.encode(known) == encode(known)
