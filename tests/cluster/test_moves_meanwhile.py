@@ -192,3 +192,28 @@ def test_a_stop_for_the_terminal_after_the_inspection_is_named(trio):
     said = trio.python(1, STOPS_MEANWHILE)
     stopped.wait()
     assert "waits for its turn at the terminal" in said
+
+
+HOLDS_EXEC = """
+import fcntl, os, shutil, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+fcntl.fcntl(os.open(shutil.copy("/bin/echo", "/mnt"), os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print(flush=True)
+signal.sigwait([signal.SIGIO])
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+def test_a_parent_does_not_come_to_a_child_that_is_before_its_exec(trio):
+    trio.run(2, "mount", "-t", "tmpfs", "none", "/mnt")
+    holder = trio.start(2, "python3", "-c", HOLDS_EXEC)
+    holder.stdout.readline()
+    parent = trio.start(1, "sh", "-c", "echo $$; onnode 2 /mnt/echo child; echo parent")
+    pid = parent.stdout.readline().decode().strip()
+    holder.stdout.readline()
+    refused = trio.try_run(1, "migrate", "2", pid, timeout_s=40)
+    holder.communicate()
+    assert "its child is just starting on node2" in refused.err
+    assert parent.communicate()[0] == b"child\nparent\n"
+    trio.run(2, "umount", "-l", "/mnt")

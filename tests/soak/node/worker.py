@@ -19,7 +19,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 LIMITS = re.compile(
     "there is no process|is being moved already|others of its session are on"
-    "|has not accepted [0-9]+ connections|waits for the root"
+    "|has not accepted [0-9]+ connections|waits for the root|its child is just starting"
 )
 """The refusals of `migrate` that need no fault."""
 

@@ -160,7 +160,9 @@ class Arrivals:
         def all_stay() -> bool:
             return not any(map(self._locator.is_leaving, list_children(pid)))
 
-        await self._bodies.wait_for(all_stay, timeout_s=CHILD_S)
+        await self._bodies.wait_for(
+            lambda: all_stay() and not self._standing.has_starting_child(pid), timeout_s=CHILD_S
+        )
         if not all_stay():
             raise criu.CannotMove("its child is being moved already", number=errno.EALREADY)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import errno
 import os
 import signal
 from collections.abc import AsyncIterator, Collection
@@ -31,7 +32,7 @@ from ssi.node.process.family import list_children
 from ssi.node.process.holding import holding
 from ssi.node.process.jobcontrol import group_of, session_of
 from ssi.node.process.lifecycle import ghost as life
-from ssi.node.process.lifecycle.body import on_drop
+from ssi.node.process.lifecycle.body import Phase, on_drop
 from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.location import Locator
 from ssi.node.process.waking import is_stopped
@@ -56,9 +57,17 @@ class Standing:
         self._pagers = pagers
         self._locks = locks
 
+    def has_starting_child(self, pid: int) -> bool:
+        """Return whether the stand-in of `pid` is starting a command."""
+        return any(body.phase is Phase.STARTING and body.parent == pid for body in self._bodies)
+
     @contextlib.asynccontextmanager
     async def holding_children(self, arrival: Arrival) -> AsyncIterator[None]:
         """Hold the process's children here, and queue a SIGCHLD for zombies; raises CannotMove."""
+        if self.has_starting_child(arrival.pid):
+            # The stand-in would wait for ever for the exec of a held child.
+            reason = f"its child is just starting on node{self._locator.node}"
+            raise criu.CannotMove(reason, number=errno.EALREADY)
         stand_ins = self._locator.stand_ins
         children = [pid for pid in list_children(arrival.pid) if pid not in stand_ins]
         async with contextlib.AsyncExitStack() as stack:
