@@ -81,7 +81,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
 def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 16, 32, 64])
+    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 16, 32])
     first, *others = parser.parse_args().nodes
     with running(1) as cluster:
         cluster.ssi("stop", str(cluster.number))
