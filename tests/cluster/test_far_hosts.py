@@ -116,7 +116,7 @@ class TestFiveNodesOnThreeHosts:
         with pexpect.spawn(argv[0], argv[1:], env=person.environment, timeout=60) as console:
             console.expect("login: ")
             console.sendline("root")
-            console.expect("Password: |# ")
+            console.expect("Password: ")
 
     def test_a_published_port_leads_to_a_far_server(self, ssi, cluster):
         with socket.create_server(("127.0.0.1", 0)) as unused:

@@ -4,6 +4,7 @@
 import asyncio
 import collections
 import itertools
+import random
 from types import SimpleNamespace
 from unittest import mock
 
@@ -125,6 +126,7 @@ def count_messages(count):
 
 def spread_loads(count, rounds=30):
     """Return the most connections that a node's gossip opens, and the fewest loads a node knows."""
+    random.seed(count)
     nodes = {node: Gossip(node) for node in range(1, count + 1)}
     peers = collections.defaultdict(set)
     for now_s, (node, gossip) in itertools.product(range(rounds), nodes.items()):

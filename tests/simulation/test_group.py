@@ -11,5 +11,5 @@ def test_the_messages_of_a_node_do_not_grow_with_the_cluster():
 
 def test_gossip_needs_few_connections_and_reaches_most_nodes():
     connections, known = spread_loads(100)
-    assert connections <= 7
+    assert connections <= 10
     assert known > 50

@@ -3,17 +3,22 @@
 
 from __future__ import annotations
 
+import hashlib
+import heapq
 import math
 import random
 from collections.abc import Collection, Iterable, Mapping
 
-from ssi.common.nodes import FEW, NodeNumber
+from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Record, Value
 from ssi.node.base.rest import SLOWER
 from ssi.node.services.leveller.choice import Load
 
 LISTENERS = 2
 """A node tells this many other nodes in each round."""
+
+NEIGHBOURS = 10
+"""A node chooses its listeners among this many nodes."""
 
 WINDOW = 32
 """A message covers this many nodes: the nodes with the freshest news."""
@@ -48,6 +53,8 @@ class Gossip:
     def __init__(self, node: int) -> None:
         self._node = node
         self._known: dict[int, News] = {}
+        self._others: set[int] = set()
+        self._neighbours: list[int] = []
 
     def put(self, node: int, load: Load, seen_s: float, *, rests: bool = False) -> None:
         """Record a load unless a fresher load is known."""
@@ -83,9 +90,15 @@ class Gossip:
     def choose_listeners(self, members: Collection[int]) -> list[int]:
         """Return the nodes to tell in this round.
 
-        Each listener costs a connection, so a large cluster's are 1, 2, 4, 8… places ahead.
+        Each listener costs a connection, so a node keeps to a few: those whose pair has the least
+        hash. Regular distances would spread news more slowly, and change with each view.
         """
-        others = sorted(set(members) - {self._node}, key=lambda node: (node < self._node, node))
-        if len(members) > FEW:
-            others = [others[2**power - 1] for power in range(len(others).bit_length())]
-        return random.sample(others, min(LISTENERS, len(others)))
+        others = set(members) - {self._node}
+        if others != self._others:
+            self._others = others
+            self._neighbours = heapq.nsmallest(NEIGHBOURS, others, key=self._hash_pair)
+        return random.sample(self._neighbours, min(LISTENERS, len(others)))
+
+    def _hash_pair(self, other: int) -> bytes:
+        # Both nodes get the same hash, so that each node also hears from about as many.
+        return hashlib.sha256(str(sorted((self._node, other))).encode()).digest()
