@@ -30,7 +30,7 @@ def run(args: argparse.Namespace) -> int:
     cluster, nodes = split_cluster(args.words)
     windows.check(args.console)
     place = choose_running(cluster)
-    ssh_agent = os.environ.get("SSH_AUTH_SOCK", "")
+    ssh_agent = os.environ.get("SSH_AUTH_SOCK")
     request = AddOn(nodes, ssh_agent, args.host) if args.host else Add(nodes, ssh_agent)
     answer = client.ask(place, request, show_phase)
     if args.json:

@@ -196,7 +196,7 @@ class Control:
         self._deadline.cancel()
         try:
             await self._supervisor.open_address()
-            answer = await self._boot(request.nodes, request.hosts, line)
+            answer = await self._boot(request.nodes, request.hosts or {}, line)
             started = not answer["cancelled"]
             return answer
         finally:

@@ -6,7 +6,6 @@ A new `ssi` may meet an older supervisor: kinds and field names stay, and a new 
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, ClassVar
 
@@ -24,14 +23,14 @@ class Start(Request, kind="start"):
     """Boot the cluster's first nodes."""
 
     nodes: Sequence[NodeNumber]
-    hosts: Mapping[NodeNumber, str] = dataclasses.field(default_factory=dict)
+    hosts: Mapping[NodeNumber, str] | None = None
 
 
 class Add(Request, kind="add"):
     """Boot further nodes, each on its former host."""
 
     nodes: Sequence[NodeNumber]
-    ssh_agent: str = ""
+    ssh_agent: str | None = None
     """The caller's SSH_AUTH_SOCK: the login that has started the cluster may be over."""
 
 
