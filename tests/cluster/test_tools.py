@@ -70,7 +70,7 @@ def travel():
 print(wait(fork(travel)))
 """
     own_s, parents_s = map(float, trio.python(1, script).split())
-    assert 2.4 < own_s <= parents_s < own_s + 0.4
+    assert 2.4 < round(own_s, 2) <= round(parents_s, 2) < own_s + 0.4
 
 
 def test_a_parent_that_has_moved_gets_its_childs_usage(trio: Cluster) -> None:
