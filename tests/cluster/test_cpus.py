@@ -34,7 +34,7 @@ words = memoryview(page).cast("q")
 os.sched_setaffinity(0, {0})
 if not (child := os.fork()):
     # A new page waits in a list of its CPU, from which another CPU cannot swap the page out.
-    words[0] = 0
+    words[1] = 1  # a page of zeros would never reach the disk
     os.sched_setaffinity(0, {1})
     count, end = 0, time.monotonic() + 3
     while time.monotonic() < end:
