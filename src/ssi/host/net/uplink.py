@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import shutil
 import socket
 import struct
@@ -18,6 +19,8 @@ from ssi.common.wire import Value
 from ssi.host.net.published import UDP, Published
 from ssi.host.net.switch import Port, PortKind, Switch, SwitchLost
 from ssi.host.uml.process import send_kill
+
+logger = logging.getLogger(__name__)
 
 START_DEADLINE_S = 10
 PASST_BUFFER_BYTES = 8 << 20
@@ -121,27 +124,32 @@ async def uplinked(
 
 @contextlib.asynccontextmanager
 async def uplinked_on_demand(switch: Switch, uplink: Uplink) -> AsyncIterator[None]:
-    """As `uplinked`, but passt starts at the first frame. The switch reports a failure."""
+    """As `uplinked`, but passt starts at the first frame. A failure is logged."""
     ours, theirs = socket.socketpair()
 
-    async def run() -> None:
+    async def run(log: IO[bytes]) -> None:
         loop, is_wanted = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(theirs, is_wanted.set)
         try:
             await is_wanted.wait()
         finally:
             loop.remove_reader(theirs)
-        with theirs:
-            process = await _start(uplink, theirs, (), asyncio.subprocess.DEVNULL)
+        try:
+            with theirs:
+                process = await _start(uplink, theirs, (), log)
+        except (NoUplink, OSError) as error:
+            logger.warning("node%d: %s", uplink.port.node, error)
+            return
         try:
             await process.wait()
+            logger.warning("node%d: %s", uplink.port.node, _explain(log, ()))
         finally:
             send_kill(process.pid)
             await process.wait()
 
-    with theirs:
+    with theirs, tempfile.TemporaryFile() as log:
         await switch.attach_stream(uplink.port, ours)
-        running = asyncio.create_task(run())
+        running = asyncio.create_task(run(log))
         try:
             yield
         finally:
@@ -152,7 +160,7 @@ async def uplinked_on_demand(switch: Switch, uplink: Uplink) -> AsyncIterator[No
 
 
 async def _start(
-    uplink: Uplink, theirs: socket.socket, ports: Sequence[Published], log: IO[bytes] | int
+    uplink: Uplink, theirs: socket.socket, ports: Sequence[Published], log: IO[bytes]
 ) -> asyncio.subprocess.Process:
     passt = shutil.which("passt")
     if not passt:
