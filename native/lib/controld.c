@@ -37,11 +37,13 @@ enum { FEW = 8 }; /* as in common/nodes.py */
 enum { JOIN_EACH_MS = 50 };
 
 /* The beginning of a message in version 3 of dlm_controld's protocol; only a START has the counts. */
-enum { VERSION = 3, GREETING = 1, START = 2, NACK = 4 };
+enum { VERSION = 3, GREETING = 1, START = 2, FENCE_CLEAR = 15, NACK = 4 };
 struct head {
 	uint16_t version[3], type;
 	uint32_t addresses[3], flags, data[4];
-	uint32_t sizes[4], members, joined, removed, failed;
+	uint32_t sizes[3];
+	int32_t result; /* in a FENCE_CLEAR, -ENODATA is a joiner's question whether a fence is under way */
+	uint32_t members, joined, removed, failed;
 };
 
 /* A message that waits, because the next one may replace it. */
@@ -49,9 +51,9 @@ static struct held {
 	uint64_t group;
 	int order;
 	size_t length;
-	char bytes[1024];
-} greeting, start;
-static int64_t start_due_ms;
+	char bytes[2048];
+} greeting, question, start;
+static int64_t greeting_due_ms, start_due_ms;
 static bool is_dispatching, has_loop, awaits_joiners;
 
 void __syslog_chk(int priority, int flag, const char *format, ...);
@@ -163,6 +165,29 @@ static void release(struct held *held)
 	held->length = 0;
 }
 
+static unsigned count_ring(void)
+{
+	struct stat directory;
+
+	return stat("/sys/kernel/config/dlm/cluster/comms", &directory) ? 0 : (unsigned)directory.st_nlink - 2;
+}
+
+static int64_t now_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static void greet(void)
+{
+	if (greeting.length)
+		greeting_due_ms = now_ms() + JOIN_EACH_MS * count_ring();
+	release(&greeting);
+	release(&question);
+}
+
 static int dispatch_one(uint64_t group, int how)
 {
 	int result;
@@ -170,8 +195,6 @@ static int dispatch_one(uint64_t group, int how)
 	is_dispatching = true;
 	result = dispatch(group, how);
 	is_dispatching = false;
-	if (greeting.length && peek_time(greeting.group) == NEVER)
-		release(&greeting);
 	return result;
 }
 
@@ -202,25 +225,11 @@ static int hold(struct held *held, uint64_t group, int order, const struct iovec
 	return CS_OK;
 }
 
-static unsigned count_ring(void)
-{
-	struct stat directory;
-
-	return stat("/sys/kernel/config/dlm/cluster/comms", &directory) ? 0 : (unsigned)directory.st_nlink - 2;
-}
-
-static int64_t now_ms(void)
-{
-	struct timespec now;
-
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return now.tv_sec * 1000 + now.tv_nsec / 1000000;
-}
-
 /*
- * Each member answers each joiner with a greeting and a START, so a large start would cost the cube of
- * the nodes. So one of each serves all events that wait, and a START also waits a moment while
- * other nodes of the ring have yet to join; dlm_controld itself skips the START of an outdated change.
+ * Each member answers each joiner with a greeting and a START, and each joiner repeats its question, so
+ * a large start would cost the cube of the nodes. So one of each serves all events that wait. A greeting
+ * also keeps a distance from the last, and a START waits a moment while other nodes of the ring have
+ * yet to join; dlm_controld itself skips the START of an outdated change.
  */
 int cpg_mcast_joined(uint64_t group, int order, const struct iovec *parts, unsigned int count)
 {
@@ -233,10 +242,11 @@ int cpg_mcast_joined(uint64_t group, int order, const struct iovec *parts, unsig
 		ring = count_ring();
 	if (ring > FEW && head.type == GREETING && is_dispatching) {
 		if (memcmp(greeting.bytes, parts->iov_base, parts->iov_len))
-			release(&greeting);
+			greet();
 		return hold(&greeting, group, order, parts);
 	}
-	release(&greeting);
+	if (greeting.length && head.type == FENCE_CLEAR && head.result == -ENODATA)
+		return hold(&question, group, order, parts);
 	if (ring > FEW && head.type == START && !(head.flags & NACK) && (!start.length || start.group == group)) {
 		start.length = 0;
 		start_due_ms = now_ms() + JOIN_EACH_MS * ring;
@@ -244,24 +254,40 @@ int cpg_mcast_joined(uint64_t group, int order, const struct iovec *parts, unsig
 		if (has_loop)
 			return hold(&start, group, order, parts);
 	}
+	greet();
 	if (start.group == group)
 		release(&start);
 	return send_now(group, order, parts, count);
 }
 
-/* Only dlm_controld's main loop polls more than two descriptors. */
+static bool is_daemons(int fd)
+{
+	int own;
+
+	return group_count && get_fd(groups[0], &own) == CS_OK && own == fd;
+}
+
+static int shorten(int timeout_ms, const struct held *held, int64_t due_ms)
+{
+	const int64_t left_ms = held->length ? due_ms - now_ms() : NEVER;
+
+	if (left_ms == NEVER || (timeout_ms >= 0 && timeout_ms < left_ms))
+		return timeout_ms;
+	return left_ms < 0 ? 0 : (int)left_ms;
+}
+
+/* Only dlm_controld's main loop polls more than two descriptors; before it, the daemon waits for greetings. */
 int poll(struct pollfd *fds, nfds_t count, int timeout_ms)
 {
-	if (count > 2) {
-		const int64_t left_ms = start.length ? start_due_ms - now_ms() : NEVER;
-
-		has_loop = true;
-		if (left_ms <= 0 || (start.length && !awaits_joiners && peek_time(start.group) == NEVER)) {
-			release(&greeting);
+	has_loop = has_loop || count > 2;
+	if (count > 2 || (!has_loop && !is_dispatching && count == 1 && timeout_ms < 0 && is_daemons(fds->fd))) {
+		if (greeting.length && greeting_due_ms <= now_ms() && peek_time(greeting.group) == NEVER)
+			greet();
+		if (start.length && (start_due_ms <= now_ms() || (!awaits_joiners && peek_time(start.group) == NEVER))) {
+			greet();
 			release(&start);
-		} else if (start.length && (timeout_ms < 0 || left_ms < timeout_ms)) {
-			timeout_ms = (int)left_ms;
 		}
+		timeout_ms = shorten(shorten(timeout_ms, &start, start_due_ms), &greeting, greeting_due_ms);
 	}
 	return (int)syscall(SYS_poll, fds, count, timeout_ms);
 }
