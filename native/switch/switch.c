@@ -30,6 +30,8 @@
  * node would cut every other node off from all peers, and the cluster would lose live members.
  * (An uplink serves one node alone, and the cluster's ways out the director: there reading does pause.)
  * corosync's frames and ARP go ahead in a node's queue, so that they do not wait behind a user's flood.
+ * Among many nodes, corosync's multicasts wait for the node's next other frame, usually the token: each
+ * would otherwise wake all nodes.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -61,9 +63,13 @@ enum {
 	TCP = 6,
 	UDP = 17,
 	RING_PORT = 905,	/* PORT in common/totem.py; corosync also sends from the port below */
+	RING_MULTICAST = 1,	/* the fourth byte of such a message of corosync */
+	FEW = 8,		/* as in common/nodes.py */
+	GATHER_NS = 200 * 1000000,
 	HEADER_BYTES = 14,
 	IP_BYTES = 20,
 	IP6_BYTES = 40,
+	UDP_BYTES = 8,
 	FRAME_BYTES = 65535 + HEADER_BYTES + 4,	/* the largest IP packet, header, VLAN tag */
 	PREFIX_BYTES = 4,
 	RECEIVER_SHIFT = 24,
@@ -154,7 +160,8 @@ static struct port *const to_main = &ports[TRUNK][0];
 static struct faults draft, active;
 static struct frames delayed = TAILQ_HEAD_INITIALIZER(delayed);	/* the soonest first */
 static size_t delayed_count, delayed_bytes;
-static uint64_t last_due[NODES][NODES], timer_due;
+static uint64_t last_due[NODES][NODES], timer_due, gathered_due;
+static unsigned plugged_nodes;
 static unsigned char batch[BATCH][FRAME_BYTES];
 static unsigned director;
 static unsigned char sources[NODES][16];	/* the cluster's addresses, by their ways out */
@@ -281,6 +288,7 @@ static void unplug(struct port *port)
 		watch_fd(EPOLL_CTL_DEL, port->fd, 0, 0);	/* another process may have the pipe, too */
 		if (close(port->fd) < 0 && errno != EINTR)
 			die("close");
+		plugged_nodes -= port->kind == NODE;
 	}
 	port->fd = -1;
 	port->trunk = NULL;
@@ -330,6 +338,7 @@ static int plug(struct port *port, int fd)
 		return errno;
 	}
 	port->fd = fd;
+	plugged_nodes += port->kind == NODE;
 	port->unreported = false;
 	port->counters = (struct counters){ 0 };
 	return 0;
@@ -478,6 +487,34 @@ static void drain(struct port *port)
 		pause_senders_to(port->node, false);
 }
 
+static bool may_gather(const struct iovec *part)
+{
+	const unsigned char *frame = part->iov_base;
+	const size_t type = HEADER_BYTES + IP_BYTES + UDP_BYTES + 3;
+
+	return plugged_nodes > FEW && frame[0] == 1 && part->iov_len > type && frame[type] == RING_MULTICAST &&
+	       is_urgent(frame, part->iov_len);
+}
+
+static void send_gathered(struct port *port)
+{
+	if (!port->wants_write && !TAILQ_EMPTY(&port->held))
+		drain(port);
+}
+
+static void send_to_node(struct port *port, struct iovec *parts, unsigned count)
+{
+	for (; count && may_gather(parts); parts++, count--) {
+		enqueue(port, parts, 0);
+		if (!gathered_due)
+			gathered_due = now_ns() + GATHER_NS;
+	}
+	if (count) {
+		send_gathered(port);
+		send_messages(port, parts, count);
+	}
+}
+
 static void send_frames(struct port *port, struct iovec *parts, unsigned count)
 {
 	const unsigned receiver = port->trunk ? port->node : 0;
@@ -485,7 +522,7 @@ static void send_frames(struct port *port, struct iovec *parts, unsigned count)
 	if (port->trunk)
 		port = port->trunk;
 	if (port->kind == NODE) {
-		send_messages(port, parts, count);
+		send_to_node(port, parts, count);
 		return;
 	}
 	for (unsigned i = 0; i < count; i++) {
@@ -513,7 +550,8 @@ static void insert_delayed(struct frame *frame)
 
 static void set_timer(void)
 {
-	uint64_t due = delayed_count ? TAILQ_FIRST(&delayed)->due : 0;
+	const uint64_t first = delayed_count ? TAILQ_FIRST(&delayed)->due : 0;
+	const uint64_t due = !first || (gathered_due && gathered_due < first) ? gathered_due : first;
 	struct itimerspec when = {
 		.it_value = { (time_t)(due / 1000000000U), (long)(due % 1000000000U) },
 	};
@@ -556,6 +594,11 @@ static void deliver_due(void)
 	if (read(timer_fd, &expirations, sizeof expirations) < 0 && errno != EAGAIN)
 		die("read of the timer");
 	timer_due = 0;
+	if (gathered_due && gathered_due <= now) {
+		gathered_due = 0;
+		for (unsigned node = 1; node < NODES; node++)
+			send_gathered(&ports[NODE][node]);
+	}
 	while ((frame = TAILQ_FIRST(&delayed)) && frame->due <= now) {
 		struct port *to = &ports[NODE][frame->to];
 		struct iovec part = { frame->bytes, frame->length };

@@ -172,6 +172,30 @@ def test_the_frames_of_the_ring_go_ahead_of_a_flood() -> None:
     run(test())
 
 
+def test_multicasts_of_a_large_ring_wait_for_the_token_but_not_for_ever() -> None:
+    group = bytes.fromhex("01005e000001")
+    message = group + datagram(totem.PORT, b"\x70\xc0\3\1")[6:]
+    token = datagram(totem.PORT, b"\x70\xc0\3\0")
+
+    async def test() -> None:
+        async with switched(*range(1, 10)) as (switch, wires):
+            waited = []
+            for _ in range(3):  # a busy host may let the switch's timer run out first
+                for one in message, message, token:
+                    wires[1].send(one)
+                assert [await receive(wires[2]) for _ in range(3)] == [message, message, token]
+                waited.append(not select.select([wires[3]], [], [], 0)[0])
+                assert [await receive(wires[3]) for _ in range(2)] == [message, message]
+            assert any(waited)
+            await switch.detach(9)
+            wires[1].send(message)
+            wires[1].send(token)
+            assert [await receive(wires[2]) for _ in range(2)] == [message, token]
+            assert wires[3].recv(100) == message
+
+    run(test())
+
+
 def test_partition_cuts_and_heals() -> None:
     async def test() -> None:
         async with switched(1, 2, 3, 4) as (switch, wires):
