@@ -153,6 +153,9 @@ async def uplinked_on_demand(switch: Switch, uplink: Uplink) -> AsyncIterator[No
         try:
             yield
         finally:
+            # The stream's end must not start a passt.
+            if theirs.fileno() >= 0:
+                asyncio.get_running_loop().remove_reader(theirs)
             with contextlib.suppress(SwitchLost):
                 await switch.detach_stream(uplink.port)
             running.cancel()

@@ -26,6 +26,7 @@ from ssi.host.net.uplink import (
     uplinked,
     uplinked_on_demand,
 )
+from ssi.node.base.waiting import wait_until
 from support.wires import GATEWAY, arp_request, mac, receive, switched
 
 needs_passt = pytest.mark.skipif(not shutil.which("passt"), reason="apt-get install passt")
@@ -228,3 +229,22 @@ def test_a_passt_on_demand_starts_at_the_first_frame_and_answers_it() -> None:
             assert count_children() == before
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("sends", [False, True])
+def test_a_failing_passt_on_demand_is_logged_only_if_it_was_needed(
+    sends, tmp_path, monkeypatch, caplog
+):
+    (passt := tmp_path / "passt").write_text("#!/bin/sh\necho no namespaces >&2\n")
+    passt.chmod(0o755)
+    looked = []
+
+    async def run() -> None:
+        async with switched(9) as (switch, wires), uplinked_on_demand(switch, uplink_of_node(9)):
+            monkeypatch.setattr("shutil.which", lambda name: looked.append(name) or str(passt))
+            if sends:
+                wires[9].send(arp_request(mac(9), "192.168.50.254"))
+                assert await wait_until(lambda: "no namespaces" in caplog.text, timeout_s=10)
+
+    asyncio.run(run())
+    assert looked == ["passt"] * sends
