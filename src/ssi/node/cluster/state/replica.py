@@ -179,6 +179,8 @@ class Replica:
         again."""
         self._askers: dict[int, int] = {}
         """Other members' requests since the last change, not known to be answered."""
+        self._answered: dict[int, int] = {}
+        """The requests whose answers have been delivered since the last change."""
         self._ignorant: dict[int, Ignorant] = {}
         """The answer of each ignorant member that received the request."""
         self._begun = False
@@ -195,7 +197,7 @@ class Replica:
         Not `firm`: other members' operations in the meantime may supersede this member's state.
         """
         self._members = members
-        self._askers = {}
+        self._askers, self._answered = {}, {}
         self._begun = False
         for node in left | joined:
             self.seen.pop(node, None)
@@ -229,7 +231,7 @@ class Replica:
                 return [Seen(index) if message.urgent else Receipt(sender, index)]
             case Ask():
                 return self._on_ask(sender, message)
-            case Answer() if message.to.get(self._me) == self._serial:
+            case Answer():
                 return self._on_answer(message)
             case Ignorant() if (message.to, message.serial) == (self._me, self._serial):
                 self._ignorant[sender] = message
@@ -257,6 +259,9 @@ class Replica:
         return [Ask(self._serial, self._voter, urgent=False)]
 
     def _on_ask(self, joiner: int, ask: Ask) -> list[GroupMessage]:
+        if ask.urgent and self._answered.get(joiner) == ask.serial:
+            return []  # the repetition has crossed the answer
+        self._answered.pop(joiner, None)
         if joiner != self._me:
             self.seen.pop(joiner, None)
         if self.known:
@@ -273,7 +278,8 @@ class Replica:
         return Answer({joiner: serial}, dict(self.seen), vars(self.known))
 
     def _on_answer(self, answer: Answer) -> list[GroupMessage]:
-        if self.known:
+        self._answered.update(answer.to)
+        if self.known or answer.to.get(self._me) != self._serial:
             return []
         known = wire.load(Snapshot, answer.known)
         for node, index in answer.seen.items():

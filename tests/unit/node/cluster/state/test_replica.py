@@ -13,12 +13,14 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, decode, encode
 from ssi.node.cluster.state.replica import (
+    Ask,
     Do,
     Encoder,
     GroupMessage,
     Poll,
     Receipt,
     Replica,
+    Seen,
     Snapshot,
     condense,
     parse_message,
@@ -356,3 +358,16 @@ def test_the_encoder_writes_what_the_wire_writes() -> None:
     for number in 1, 2:
         known = known.apply(1, Do(1, number, make_operation(number)))
         assert encoder.encode(known) == encode(known)
+
+
+def test_a_repeated_request_that_has_crossed_its_answer_gets_no_second_answer():
+    member = Replica(1)
+    member.known = Snapshot(State(), 0, {})
+    member.change(frozenset({1, 2}), frozenset(), frozenset({2}), firm=True)
+    [answer] = member.deliver(2, Ask(1, voter=False, urgent=False))
+    member.deliver(1, answer)
+    assert member.deliver(2, Ask(1, voter=False, urgent=True)) == []
+    member.deliver(2, Seen(0))
+    # A restarted ssid counts its requests from 1 again.
+    member.change(frozenset({1, 2}), frozenset({2}), frozenset({2}), firm=True)
+    assert member.deliver(2, Ask(1, voter=False, urgent=True))
