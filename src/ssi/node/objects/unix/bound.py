@@ -52,6 +52,13 @@ def find_bound(inode: int) -> Report | None:
     return next(iter(listening or found), None)
 
 
+def is_log_of(node: int, inode: int) -> bool:
+    """Return whether a file of the root is the socket of a node's syslog; may wait for the root."""
+    with contextlib.suppress(OSError):
+        return (SYSROOT / f"cluster/node{node}/run/syslog").stat().st_ino == inode
+    return False
+
+
 def list_in_run() -> list[str]:
     """Return the paths in this node's /run at which sockets accept connections or datagrams."""
     return sorted({

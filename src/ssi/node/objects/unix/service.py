@@ -29,7 +29,7 @@ from ssi.node.base.processes import is_ending
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.socketnames import MAX_INODE, SocketName
 from ssi.node.base.socketnames import SIZE as NAME_SIZE
-from ssi.node.base.waiting import wait_until
+from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics import landing
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -37,7 +37,7 @@ from ssi.node.cluster.ics.landing import Address
 from ssi.node.cluster.ics.server import Call
 from ssi.node.cluster.rpc import AGAIN_S, FOREVER_S, Rpc
 from ssi.node.cluster.state.objects import Home
-from ssi.node.objects.unix.bound import LISTENS, find_bound
+from ssi.node.objects.unix.bound import LISTENS, find_bound, is_log_of
 from ssi.node.objects.unix.links import Links, LinkSpec, Role
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.porter import End, Porter
@@ -172,6 +172,11 @@ class UnixSockets:
 
     async def _find_node(self, sought: Sought) -> int:
         """Return the node on which the socket is bound; raises OSError."""
+        # When syslogd has ended, as in a shutdown, each message of each node would ask all nodes.
+        if sought.kind == socket.SOCK_DGRAM and await by_own_thread(
+            lambda: is_log_of(self._rpc.node, sought.inode)
+        ):
+            raise Refused(errno.ECONNREFUSED)
         request = FindSocket(sought.inode, sought.kind)
         answers = await self._rpc.ask_all(self._rpc.others, request)
         errors = {error: node for node, error in answers.items()}
