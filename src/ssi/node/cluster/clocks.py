@@ -7,11 +7,13 @@ own clock, or sets a clock that is far off. The uncertainty is half of the round
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import logging
 import time
 
 from ssi.common.errors import SsiError
+from ssi.common.nodes import FEW
 from ssi.common.wire import Record
 from ssi.node.base.libc import LIBC
 from ssi.node.cluster.cluster import Cluster
@@ -22,6 +24,7 @@ logger = logging.getLogger(__name__)
 
 EVERY_S = 8.0
 TIMEOUT_S = 2.0
+TURN_S = 0.5
 SAMPLES = 4
 
 CALM_S = 0.001
@@ -67,7 +70,10 @@ class GetTime(Request[float], kind="clock"):
 class Clocks:
     """Keeps this node's clock with the init node's."""
 
-    def __init__(self, cluster: Cluster, ics: Ics) -> None:
+    def __init__(self, cluster: Cluster, ics: Ics, *, is_virtual: bool) -> None:
+        self._is_virtual = is_virtual
+        """A virtual node boots with its host's time, and so can wait for a correction."""
+        self._followed = 0
         self._cluster = cluster
         self._ics = ics
         ics.serve(GetTime.answered_by(self._answer))
@@ -80,8 +86,17 @@ class Clocks:
         while True:
             leader = self._leader
             if leader is not None and leader != self._cluster.node:
+                await self._wait_turn(leader)
                 await self._follow(leader)
             await self._wait_other(leader)
+
+    async def _wait_turn(self, leader: int) -> None:
+        """Keep the nodes of a large cluster from opening their lines to `leader` all at once."""
+        cluster = self._cluster
+        if leader != self._followed and self._is_virtual and cluster.size > FEW:
+            await cluster.changes.wait_for(lambda: cluster.node in cluster.state.view.members)
+            await asyncio.sleep(TURN_S * sum(n < cluster.node for n in cluster.state.view.alive))
+        self._followed = leader
 
     async def _wait_other(self, leader: int | None) -> None:
         await self._cluster.changes.wait_within(EVERY_S, lambda: self._leader != leader)

@@ -13,7 +13,7 @@ from typing import Any
 
 from ssi.common import wire
 from ssi.common.changes import Changes
-from ssi.common.errors import ProtocolError, TimedOut
+from ssi.common.errors import ProtocolError, SsiError, TimedOut
 from ssi.common.hostmessages import Died, Membership
 from ssi.common.nodes import FEW, fold_nodes
 from ssi.node.base.hostline import HostLine
@@ -38,7 +38,7 @@ from ssi.node.cluster.state.replica import (
     condense,
     parse_message,
 )
-from ssi.node.cluster.state.state import State
+from ssi.node.cluster.state.state import BUDGET, State
 from ssi.node.cluster.state.view import Coming, NodeState, SetState, View
 
 logger = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ BUSY_S = 0.005
 AGAIN_S = 1.0
 PATIENCE_EACH_S = 0.1
 """For each node of the ring: how long an answer may take before ssid asks all nodes for it."""
-PAUSE_EACH_S = 0.015
+PAUSE_EACH_S = 0.03
 """For each node of the ring: how long messages gather while many nodes send."""
 TURN_S = 0.5
 """How long a member leaves the proposal of a death to each lower member."""
@@ -99,6 +99,7 @@ class Cluster:
         self._reported: dict[int, str] = {}
         """The last boot of each node whose death this node has proposed."""
         self._saved: Snapshot | None = None
+        self.state_bytes = 0
         self._encoder = Encoder()
         self._unsent: list[GroupMessage] = []
         self._is_dispatching = False
@@ -133,9 +134,14 @@ class Cluster:
                 self._take(self._replica.ask_again())
 
     @property
+    def size(self) -> int:
+        """The number of nodes in the group, of which the view may not have all yet."""
+        return max(1, len(self._daemons))
+
+    @property
     def patience_s(self) -> float:
         """How long the group may take to answer, at its present size."""
-        return PATIENCE_EACH_S * max(1, len(self._daemons))
+        return PATIENCE_EACH_S * self.size
 
     async def wait_known(self, *, timeout_s: float | None = None) -> State:
         """Wait until the state is known; return it. Raises TimedOut."""
@@ -176,7 +182,7 @@ class Cluster:
         if self._group is not None and self._is_crowded():
             loop = asyncio.get_running_loop()
             loop.remove_reader(self._group.fileno())
-            loop.call_later(PAUSE_EACH_S * len(self._daemons), self._listen)
+            loop.call_later(PAUSE_EACH_S * self.size, self._listen)
 
     def _is_crowded(self) -> bool:
         """Return whether many nodes propose at once. Each new state costs all services a pass."""
@@ -248,7 +254,9 @@ class Cluster:
     def _save(self, known: Snapshot) -> None:
         if known is not self._saved:
             self._saved = known
-            replace_file(SAVED, self._encoder.encode(known))
+            encoded = self._encoder.encode(known)
+            self.state_bytes = len(encoded)
+            replace_file(SAVED, encoded)
             self._notify(known.state)
 
     def _notify(self, now: State) -> None:
@@ -349,8 +357,13 @@ class Cluster:
         """Propose an operation; return the resulting state once every living node has that state.
 
         From then on the operation cannot be lost while one of these nodes lives. Raises TimedOut;
-        the operation may still be applied later.
+        the operation may still be applied later. Raises SsiError if the state is full.
         """
+        if not self.state.has_room(operation, self.state_bytes):
+            raise SsiError(
+                f"the cluster's state is full: it has {self.state_bytes} of {BUDGET} bytes",
+                hint="remove some registers, message queues or programs of keepalive",
+            )
         result: asyncio.Future[tuple[State, int]] = asyncio.get_running_loop().create_future()
         number = self.propose(operation)
         self._results[number] = result

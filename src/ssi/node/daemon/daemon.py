@@ -20,6 +20,7 @@ from ssi.node.cluster.clocks import Clocks
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.members import Members
+from ssi.node.cluster.state.state import State
 from ssi.node.daemon import withdrawal
 from ssi.node.daemon.applets.command import Invocation, serve_applets
 from ssi.node.daemon.boot import Boot
@@ -67,6 +68,12 @@ def _count_together(cluster: Cluster) -> int:
     return size if size > FEW and cluster.state.init.is_going_down else 0
 
 
+def _end_rest(before: State, now: State) -> None:
+    """In a large cluster only new members concern each node; the state changes all the time."""
+    if len(now.view.nodes) <= FEW or before.view.number != now.view.number:
+        REST.end()
+
+
 async def run(  # noqa: PLR0915 - only wiring
     settings: Settings, log: NodeLog, corosync_fd: int, listener: socket.socket, *,
     restarted: bool,
@@ -93,7 +100,7 @@ async def run(  # noqa: PLR0915 - only wiring
         ics = Ics(settings.node, settings.cluster, boot_id)
         host.on(Key, lambda message: ics.set_key(message.key))
         cluster.on_change.append(lambda _, now: ics.set_members(now.view))
-        cluster.on_change.append(lambda *_: REST.end())
+        cluster.on_change.append(_end_rest)
         space = ProcessSpace(settings, cluster, ics, launcher)
         shared = Shared(cluster, ics, launcher, space)
         proc = Proc(
@@ -110,6 +117,7 @@ async def run(  # noqa: PLR0915 - only wiring
         serve_applets(
             local, partial(Invocation, settings, cluster, ics, space, leveller, supervisor)
         )
+        clocks = Clocks(cluster, ics, is_virtual=settings.is_virtual)
         Feed(settings.interface, cluster, ics, space, local)
 
         async def open_node() -> None:
@@ -139,7 +147,7 @@ async def run(  # noqa: PLR0915 - only wiring
             auto_restart("the daemons' log", partial(daemonlogs.follow, log, at_end=restarted)),
             kernellog.follow(log, at_end=restarted), health.beat(host),
             watchdog.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
-            ics.run(), auto_restart("the clock", Clocks(cluster, ics).run), local.run(), disk.run(),
+            ics.run(), auto_restart("the clock", clocks.run), local.run(), disk.run(),
             heap.trim(), REST.watch(),
         ):  # fmt: skip
             group.create_task(service)

@@ -10,6 +10,7 @@ from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.objects import MOST, Claim, Home, Objects, Release, Table
 from ssi.node.cluster.state.objects import Homes as Known
+from ssi.node.cluster.state.state import BUDGET
 from ssi.node.cluster.state.view import View
 
 CHANGE_S = 0.1
@@ -94,6 +95,9 @@ class Homes:
             return bool(self.find(name)) or self.is_moving(name) or self._is_full(name)
 
         if not is_decided():
+            # Only queues have names that users choose.
+            if self._table is Table.QUEUE and self._cluster.state_bytes >= BUDGET:
+                raise OSError(full, os.strerror(full))
             self.propose_claim(name)
             await self._cluster.changes.wait_for(is_decided)
         if self._is_full(name):

@@ -129,12 +129,12 @@ class Porter:
     # -- peers -----------------------------------------------------------------------------------
 
     def _on_change(self, before: State, now: State) -> None:
-        if before.view is not now.view and self.is_ready:
+        if self.is_ready and before.view.boots != now.view.boots:
             self._send_peers()
 
     def _send_peers(self) -> None:
         state, node, life = self._cluster.state, self._cluster.node, self._cluster.boot
-        lives = {one: state.view.boot_of(one) for one in state.view.alive} | {node: life}
+        lives = state.view.boots | {node: life}
         peers = [
             Peer(
                 Home(one, boot).owner, node_address(one),

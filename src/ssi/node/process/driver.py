@@ -49,7 +49,7 @@ class Driver(Table[R]):
         """Take the present view, and all later views."""
 
         def see(_: State, now: State) -> None:
-            self.see({node: now.view.boot_of(node) for node in now.view.alive})
+            self.see(now.view.boots)
 
         cluster.on_change.append(see)
         if cluster.known:

@@ -29,15 +29,15 @@ Take = Callable[[Message, int], None]
 """Takes a message and its size; raises ProtocolError for an unexpected message."""
 
 
-def set_options(connection: socket.socket) -> None:
+def set_options(connection: socket.socket, slack: int = 1) -> None:
     """Have the kernel send at once, and notice a peer that has gone without a word."""
     for level, option, value in (
         (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENCE_S // 4),
-        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, SILENCE_S // 4),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, slack * SILENCE_S // 4),
+        (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, slack * SILENCE_S // 4),
         (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
-        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_S * 1000),
+        (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, slack * SILENCE_S * 1000),
     ):
         connection.setsockopt(level, option, value)
 
@@ -47,11 +47,16 @@ class Connection(Lines):
 
     @classmethod
     async def begin(
-        cls, connection: socket.socket, context: ssl.SSLContext | None, *, comes: bool
+        cls,
+        connection: socket.socket,
+        context: ssl.SSLContext | None,
+        *,
+        comes: bool,
+        slack: int = 1,
     ) -> Connection:
         """Take over a connected socket; raises OSError, which includes TLS errors."""
         with on_failure(connection.close):
-            set_options(connection)
+            set_options(connection, slack)
             return cls(await secure(connection, context, comes=comes) if context else connection)
 
     def greet(self, hello: Hello) -> None:

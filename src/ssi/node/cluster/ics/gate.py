@@ -20,7 +20,7 @@ from ssi.node.cluster.ics.server import Handler, Server
 
 logger = logging.getLogger(__name__)
 
-STRANGERS = 64
+STRANGERS = 128
 STRANGERS_EACH = 8
 """Connections whose hello has not come, in all and from one address."""
 
@@ -75,7 +75,7 @@ class Gate:
                 self._check_capacity(address, port)
             connection, hello = await self._admit(come, address, security)
         except TimeoutError:
-            self._complain(address, f"no hello within {HELLO_S:g} s")
+            self._complain(address, f"no hello within {HELLO_S * self._known.slack:g} s")
         except (OSError, ProtocolError) as error:
             self._complain(address, error)
         else:
@@ -93,8 +93,10 @@ class Gate:
         """Return a connection with a daemon of the cluster, and its hello."""
         self._strangers.append(address)
         try:
-            async with asyncio.timeout(HELLO_S):
-                connection = await Connection.begin(come, security.come, comes=True)
+            async with asyncio.timeout(HELLO_S * self._known.slack):
+                connection = await Connection.begin(
+                    come, security.come, comes=True, slack=self._known.slack
+                )
                 with on_failure(connection.close):
                     return connection, await self._check_hello(connection, address)
         finally:

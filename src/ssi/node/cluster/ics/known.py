@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError
-from ssi.common.nodes import MAX_NODE
+from ssi.common.nodes import FEW, MAX_NODE
 from ssi.common.wire import Message, Value
 from ssi.node.cluster.state.view import View
 
@@ -57,12 +57,17 @@ class Known:
 
     def set_members(self, view: View) -> None:
         """Take the living nodes from `view`."""
-        before, self._boots = self._boots, {n: view.boot_of(n) for n in view.alive}
+        before, self._boots = self._boots, view.boots
         for node, boot in before.items():
             if self._boots.get(node) != boot:
                 for lose in self.on_loss:
                     lose(node)
         self.changes.notify()
+
+    @property
+    def slack(self) -> int:
+        """The factor of a connection's timeouts: all nodes may connect to all at once."""
+        return max(1, len(self._boots) // FEW)
 
     def check_alive(self, node: int) -> None:
         """Raise NodeLost unless `node` may talk."""

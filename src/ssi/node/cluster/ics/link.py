@@ -105,7 +105,7 @@ class Link:
     async def _connect(self) -> Connection:
         said: object = "no answer"
         try:
-            async with asyncio.timeout(REACH_S):
+            async with asyncio.timeout(REACH_S * self._known.slack):
                 while True:
                     try:
                         return await self._try()
@@ -119,7 +119,9 @@ class Link:
     async def _try(self) -> Connection:
         own, port = self._known.own.node, self._endpoints.port
         connected = await self._endpoints.connect(own, self._node, port)
-        connection = await Connection.begin(connected, self._security.open, comes=False)
+        connection = await Connection.begin(
+            connected, self._security.open, comes=False, slack=self._known.slack
+        )
         with on_failure(connection.close):
             connection.greet(self._known.own)
             hello = await connection.receive_hello()

@@ -123,9 +123,9 @@ class Ran(Operation[Init], kind="ran"):
     mark: Mark
 
     def apply(self, now: Init, view: View) -> Init:
-        living = {view.boot_of(node) for node in view.alive}
-        done = {m for m in now.done if m.node == 0 or m.life.partition("/")[0] in living}
-        return dataclasses.replace(now, done=frozenset({*done, self.mark}))
+        living = {*view.boots.values()}
+        ended = {m for m in now.done if m.node and m.life.partition("/")[0] not in living}
+        return dataclasses.replace(now, done=now.done - ended | {self.mark})
 
 
 class SetShutdown(Operation[Init], kind="shutdown"):

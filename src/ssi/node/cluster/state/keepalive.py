@@ -111,6 +111,8 @@ class Load(Operation[Keepalive], kind="load"):
 class Register(Operation[Keepalive], kind="register"):
     """Add programs and their slots, all or none."""
 
+    STORES = True
+
     programs: Sequence[Program]
     slots: Sequence[Slot]
 

@@ -23,6 +23,8 @@ class Operation(wire.Record, Generic[P]):
 
     PART: ClassVar[str]
     """The field of State that has the type P: P's name in lower case."""
+    STORES: ClassVar[bool] = False
+    """Whether the operation stores a user's data, and so must keep to the state's budget."""
 
     def __init_subclass__(cls, *, kind: str) -> None:
         super().__init_subclass__(kind=kind)

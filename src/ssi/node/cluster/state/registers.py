@@ -45,6 +45,8 @@ class Registers(Record):
 class SetRegister(Operation[Registers], kind="set"):
     """Set a register."""
 
+    STORES = True
+
     name: str
     value: str
 

@@ -101,9 +101,10 @@ class Services(Record):
 
     def list_reports(self, view: View, unit: str | None = None) -> list[Report]:
         """Return the reports of living nodes, about `unit` or about all units."""
+        boots = view.boots
         return [
             one for one in self.reports
-            if unit in {None, one.unit} and view.is_alive(one.node, one.boot)
+            if unit in {None, one.unit} and boots.get(one.node) == one.boot
         ]  # fmt: skip
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
+from ssi.common import wire
 from ssi.common.wire import Record
 from ssi.node.cluster.state.addresses import Addresses
 from ssi.node.cluster.state.init import Init
@@ -19,6 +20,10 @@ from ssi.node.cluster.state.registers import Registers
 from ssi.node.cluster.state.services import Services
 from ssi.node.cluster.state.timeline import Timeline
 from ssi.node.cluster.state.view import View
+
+BUDGET = 2 << 20
+"""The bytes of the encoded state from which on users can store no more. Each node needs several
+times as much memory to learn or to save the state."""
 
 
 class State(Record):
@@ -45,3 +50,10 @@ class State(Record):
         elif isinstance(changed, Keepalive):
             parts["timeline"] = self.timeline.follow_keepalive(self.keepalive, changed, self.view)
         return dataclasses.replace(self, **parts)
+
+    def has_room(self, operation: Operation[Any], size: int) -> bool:
+        """Return whether this state, of `size` bytes, may take an operation."""
+        if not operation.STORES or size < BUDGET:
+            return True
+        part = getattr(self, operation.PART)
+        return len(wire.encode(operation.apply(part, self.view))) <= len(wire.encode(part))

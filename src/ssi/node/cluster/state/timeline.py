@@ -26,9 +26,9 @@ class Timeline(Record):
 
     def follow_view(self, before: View, now: View) -> Timeline:
         """Return the timeline with the events that led from one view to the next."""
-        timeline = self
+        timeline, last = self, before.last
         for one in now.transitions:
-            if one.number > before.last and one.is_simple:
+            if one.number > last and one.is_simple:
                 kind, how = Kind.NODEDOWN, "died" if one.now is NodeState.KCLEANUP else "leaves"
                 if one.now is NodeState.UP:
                     kind, how = Kind.NODEUP, "is up"

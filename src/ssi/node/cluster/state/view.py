@@ -105,6 +105,11 @@ class View(Record):
         """The nodes whose death is not confirmed, members or not."""
         return frozenset(n for n, node in self.nodes.items() if node.state in ALIVE)
 
+    @property
+    def boots(self) -> dict[int, str]:
+        """The boot ID of each node that is alive."""
+        return {n: node.boot for n, node in self.nodes.items() if node.state in ALIVE}
+
     def state_of(self, node: int) -> NodeState:
         """Return the state of `node`, any number."""
         return self.nodes[node].state if node in self.nodes else NodeState.NEVERUP
@@ -187,12 +192,12 @@ class SetState(Operation[View], kind="state"):
 
 
 class EventDone(Operation[View], kind="event-done"):
-    """The script of an event has run to its end."""
+    """The scripts of an event and of all earlier events have run to their ends."""
 
     event: Positive
 
     def apply(self, now: View, _: View) -> View:
-        left = tuple(event for event in now.events if event.number != self.event)
+        left = tuple(event for event in now.events if event.number > self.event)
         return dataclasses.replace(now, events=left)
 
 

@@ -91,7 +91,7 @@ class Localhost:
 
     def update(self, state: State) -> None:
         """Have the kernel's table and routes be as `state` says."""
-        wanted = state.listeners, state.view, state.addresses
+        wanted = state.listeners, state.view.boots, state.addresses
         if wanted == self._written:
             return
         living = frozenset(state.view.alive)
@@ -107,8 +107,10 @@ class Localhost:
             self._written, self._living = wanted, living
 
     def _add_routes(self, nodes: Collection[int]) -> None:
-        for node in nodes:
-            with Routes() as line:
+        if not nodes:
+            return
+        with Routes() as line:
+            for node in nodes:
                 # IPv4 has all of 127/8 in the table of local addresses, which comes first.
                 for ipv6, table in (False, LOCAL), (True, MAIN):
                     line.set_route(

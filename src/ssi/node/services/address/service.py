@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ssi.common.addresses import LOOPBACKS, is_ipv6, pack
 from ssi.common.errors import SsiError, TimedOut
 from ssi.common.hostmessages import Director
-from ssi.common.nodes import NodeNumber
+from ssi.common.nodes import FEW, NodeNumber
 from ssi.node.base import features
 from ssi.node.base.health import auto_restart
 from ssi.node.base.hostline import HostLine
@@ -300,7 +300,7 @@ class ClusterAddress:
     async def _follow(self) -> None:
         living = frozenset[int]()
         while True:
-            state = self._cluster.known
+            state, before = self._cluster.known, {*self._served}
             try:
                 if state:
                     async with self._routing:
@@ -309,7 +309,9 @@ class ClusterAddress:
                             await self._settle_stranded()
                         self._balance(state)
                     living = state.view.alive
-                    self._poll_now.set()  # a target may have reported its ports
+                    # A target may have reported its ports; other nodes' reports need no poll.
+                    if self._cluster.size <= FEW or before != {*self._served} or moving.list_all():
+                        self._poll_now.set()
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
                 for served in self._served.values():

@@ -3,7 +3,8 @@
 
 The init node runs rc.nodeup and rc.nodedown one after the other, in the order of the view's
 transitions, and records that a script has finished. If the init node dies before that, the next
-init node runs the script again: SSI_EVENT is the event's number.
+init node runs the script again: SSI_EVENT is the event's number. Each record wakes all nodes, so
+in a large cluster one record serves all scripts of a few seconds.
 
 On Ctrl-Alt-Del the kernel sends SIGINT to busybox's init, PID 1, which sends SIGINT to ssid.
 """
@@ -17,6 +18,7 @@ import signal
 from pathlib import Path
 
 from ssi.common.errors import TimedOut
+from ssi.common.nodes import FEW
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import BEFORE
 from ssi.node.cluster.state.view import Event, EventDone, NodeState
@@ -42,39 +44,51 @@ async def follow_events(cluster: Cluster, jobs: Jobs) -> None:
         if key.startswith(PREFIX):
             jobs.forget(key)
     while True:
-        if event := _find_next(cluster):
-            await _handle(cluster, jobs, event)
+        if events := _list_due(cluster):
+            await _handle(cluster, jobs, events)
         else:
             await cluster.changes.wait()
 
 
-def _find_next(cluster: Cluster) -> Event | None:
-    """Return the next event, if this node has to run its script."""
+def _list_due(cluster: Cluster) -> tuple[Event, ...]:
+    """Return the events, if this node has to run their scripts."""
     state = cluster.state
     if not state.view.events or not state.init.level:
-        return None
+        return ()
     ours = state.view.init_node == cluster.node
     if not ours or state.init.is_going_down or not is_through(state, actions=BEFORE):
-        return None
-    return state.view.events[0]
+        return ()
+    return state.view.events
 
 
-async def _handle(cluster: Cluster, jobs: Jobs, event: Event) -> None:
+async def _run_script(cluster: Cluster, jobs: Jobs, event: Event) -> None:
     if event.kind == "nodedown":
         cluster.set_state(event.node, NodeState.UCLEANUP, "rc.nodedown runs")
     script = f"/etc/rc.d/rc.{event.kind}"
     numbers = {"SSI_EVENT": str(event.number), "SSI_VIEW": str(cluster.state.view.number)}
     argv = ["/bin/sh", "-c", SCRIPT, script, str(event.node)]
     await jobs.run_script(_key(event), argv, jobs.environment | numbers, f"{script} {event.node}")
+
+
+async def _handle(cluster: Cluster, jobs: Jobs, events: tuple[Event, ...]) -> None:
+    """Run the scripts of the first events, and record their ends."""
+    clock, done = asyncio.get_running_loop().time, []
+    until_s = clock() + cluster.patience_s * (cluster.size > FEW)
+    for event in events:
+        await _run_script(cluster, jobs, event)
+        done.append(event)
+        if clock() >= until_s or not _list_due(cluster):
+            break
     try:
-        await cluster.commit(EventDone(event.number), timeout_s=COMMIT_S)
+        await cluster.commit(EventDone(done[-1].number), timeout_s=COMMIT_S)
     except TimedOut as error:
         # Cluster repeats the operation until it is applied; other nodes need not know yet.
         logger.warning("%s", error)
-        await cluster.changes.wait_for(lambda: _find_next(cluster) != event)
-    if event.kind == "nodedown":
-        cluster.set_state(event.node, NodeState.DOWN, "rc.nodedown has run")
-    jobs.forget(_key(event))
+        await cluster.changes.wait_for(lambda: done[-1] not in _list_due(cluster))
+    for event in done:
+        if event.kind == "nodedown":
+            cluster.set_state(event.node, NodeState.DOWN, "rc.nodedown has run")
+        jobs.forget(_key(event))
 
 
 def _key(event: Event) -> str:

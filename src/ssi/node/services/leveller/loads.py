@@ -68,8 +68,9 @@ class Loads:
 
     @property
     def _rests(self) -> bool:
-        """Whether this node gossips rarely. Any change of the state wakes all nodes."""
-        return bool(REST) or (len(self.members) > FEW and self.meter.load.wanted < IDLE)
+        """Whether this node gossips rarely, as all do while many joiners start their services."""
+        is_idle = len(self.members) > FEW and self.meter.load.wanted < IDLE
+        return bool(REST) or is_idle or len(self._cluster.state.view.events) > FEW
 
     async def _on_loads(self, request: SpreadLoads, _: Call) -> Sequence[Rumor]:
         self._gossip.merge(request.loads, time.monotonic())

@@ -54,7 +54,7 @@ def test_each_up_and_down_is_one_event_until_it_is_done() -> None:
         ("nodeup", 1), ("nodeup", 2), ("nodedown", 1),
     ]  # fmt: skip
     view = after(EventDone(view.events[1].number), view=view)
-    assert [(e.kind, e.node) for e in view.events] == [("nodeup", 1), ("nodedown", 1)]
+    assert [(e.kind, e.node) for e in view.events] == [("nodedown", 1)]
 
 
 def test_a_node_that_never_was_up_causes_no_event() -> None:
