@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from ssi.common.nodes import FEW
+from ssi.common.totem import TOKEN_EACH_MS
+from ssi.node.cluster.state.state import BUDGET
 from support.clusters import run_in_ramdisk, started, wait_until
 from support.tree import find_tool
 
@@ -25,9 +27,27 @@ asyncio.run(add_journals(18))
 
 FILL = """
 import subprocess
-for number in range(170):
-    subprocess.run(["clreg", "set", f"wide{number}", 500 * "\\U0001f600"], check=True)
+from concurrent.futures import ThreadPoolExecutor
+def store(number):
+    argv = ["clreg", "set", f"wide{number}", 512 * "\\U0001f600"]
+    return subprocess.run(argv, capture_output=True).returncode
+assert any(list(ThreadPoolExecutor(4).map(store, range(350))))
 """
+
+OPEN_QUEUE = """
+import ctypes, errno, os
+fd = ctypes.CDLL(None, use_errno=True).mq_open(b"/new", os.O_CREAT | os.O_RDWR, 0o600, None)
+print(errno.errorcode[ctypes.get_errno()] if fd < 0 else "open")
+"""
+
+NOTE_NODEUP = "printf '#!/bin/sh\\necho $1 >>/root/up\\n' >$0; chmod +x $0"
+
+
+def check_root(ssi, cluster):
+    """Return what fsck says about a stopped cluster's root, in which it finds no fault."""
+    image = ssi.person.state / f"ssi/{cluster.number}/root.img"
+    argv = [find_tool("fsck.gfs2", "gfs2-utils"), "-nv", image]
+    return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
 
 def count_rings(cluster):
@@ -38,6 +58,8 @@ def count_rings(cluster):
 def test_joiners_form_one_ring_and_a_failed_joiner_ends_no_other(ssi):
     with started(ssi, 1) as cluster, ThreadPoolExecutor() as pool:
         number, before = str(cluster.number), count_rings(cluster)
+        wait_until(cluster.is_settled, "rc.nodeup has run for node 1")
+        cluster.run(1, "sh", "-c", NOTE_NODEUP, "/etc/rc.d/rc.nodeup")
         adding = pool.submit(ssi.try_, "add", number, f"2-{LAST}")
         wait_until(lambda: 2 in cluster.nodes(), "node 2 boots")
         os.killpg(cluster.nodes()[2]["pid"], signal.SIGKILL)
@@ -46,9 +68,15 @@ def test_joiners_form_one_ring_and_a_failed_joiner_ends_no_other(ssi):
         assert f"{FEW} of {LAST - 1} nodes have booted" in adding.result().err
         wait_until(lambda: cluster.run(1, "cluster") == f"1,3-{LAST}\n", "all others are up")
         assert count_rings(cluster) == before + 1
+        for node in 1, LAST:
+            token = run_in_ramdisk(cluster, node, "corosync-cmapctl -g runtime.config.totem.token")
+            assert token.out.split()[-1] == str(LAST * TOKEN_EACH_MS)
+        wait_until(cluster.is_settled, "all rc.nodeup have run")
+        assert sorted(map(int, cluster.run(1, "cat", "/root/up").split())) == [*range(3, LAST + 1)]
 
         cluster.run(1, "onall", "sh", "-c", "hostname >/root/last.$(hostname)")
         ssi("stop", number, "-t", "200")
+        assert "dirty" not in check_root(ssi, cluster).lower()
         ssi("start", "1", "-c", number, *ssi.images.options)
         assert len(cluster.run(1, "sh", "-c", "cat /root/last.*").split()) == LAST - 1
 
@@ -58,18 +86,21 @@ def test_added_journals_pass_fsck(ssi):
         done = cluster.try_run(1, "python3", "-c", ADD_JOURNALS, ramdisk=True)
         assert done.status == 0, done
         ssi("stop", str(cluster.number))
-        image = ssi.person.state / f"ssi/{cluster.number}/root.img"
-        argv = [find_tool("fsck.gfs2", "gfs2-utils"), "-nv", image]
-        said = subprocess.run(argv, check=True, capture_output=True, text=True).stdout
-        assert "jid=17: Journal is clean" in said
+        assert "jid=17: Journal is clean" in check_root(ssi, cluster)
 
 
-def test_a_node_joins_a_cluster_whose_state_has_a_megabyte(ssi):
+def test_a_node_joins_a_cluster_whose_state_is_full(ssi):
     with started(ssi, 1) as cluster:
         cluster.python(1, FILL)
-        assert int(run_in_ramdisk(cluster, 1, "wc -c </run/ssi/state.json").out) > 1_000_000
+        size = int(run_in_ramdisk(cluster, 1, "wc -c </run/ssi/state.json").out)
+        assert BUDGET <= size < 1.02 * BUDGET
         cluster.add(2)
-        assert cluster.run(2, "clreg", "get", "wide169") == 500 * "\U0001f600" + "\n"
+        assert cluster.run(2, "clreg", "get", "wide300") == 512 * "\U0001f600" + "\n"
+        assert "the cluster's state is full" in cluster.try_run(2, "clreg", "set", "a", "1").err
+        assert cluster.python(2, OPEN_QUEUE).strip() == "ENOSPC"
+        cluster.run(2, "sh", "-ec", "for i in $(seq 9); do clreg set wide$i small; done")
+        cluster.run(2, "clreg", "set", "a", "1")
+        assert cluster.python(2, OPEN_QUEUE).strip() == "open"
 
 
 @pytest.mark.slow
@@ -99,3 +130,6 @@ def test_one_node_survives_the_crash_of_23(ssi):
 def test_32_nodes_start_ten_times(ssi, count):
     with started(ssi, count) as cluster:
         assert cluster.sees_all(*range(1, count + 1))
+        # Over 500 if each member greets each joiner.
+        greetings = run_in_ramdisk(cluster, 1, "dlm_tool dump | grep -c receive_protocol")
+        assert int(greetings.out) < 10 * count

@@ -14,7 +14,7 @@ from ssi.common.addresses import CLUSTER_ADDRESS, parse_cluster_address
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
-from ssi.common.totem import TOKEN_MS
+from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
 from ssi.host.build.artifacts import find_artifacts, is_current, list_status
 from ssi.host.build.options import BuildOptions
 from ssi.host.cluster.launch import StartRequest, find_free_cluster, start_cluster
@@ -31,8 +31,6 @@ LEAST_MB = 128
 MIRROR_MB = 400
 """The leader of a mirror needs free memory for each write, also while memory is short."""
 SWAP_MB = 64
-TOKEN_EACH_MS = 250
-"""The token passes each node, and may wait for a CPU of the host at each."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -68,8 +68,8 @@ class Going(Tagged, kind="going"):
     how: str
 
 
-class Unmounted(Tagged, kind="unmounted"):
-    """A large cluster goes down, and the node waits in the ring to be switched off with all."""
+class RootClean(Tagged, kind="root-clean"):
+    """A large cluster goes down: the node writes no more, and waits to be switched off with all."""
 
 
 class Log(Tagged, kind="log"):
@@ -145,6 +145,12 @@ class Hold(Tagged, kind="hold"):
     """Whether the node is to wait after its mount, for the other joiners of a large cluster."""
 
     holds: bool
+
+
+class TokenTime(Tagged, kind="token-time"):
+    """The cluster grows, and its ring needs this much time."""
+
+    ms: Annotated[int, range(60_001)]
 
 
 class Vote(Tagged, kind="vote"):

@@ -15,6 +15,8 @@ PORT = 905
 
 TOKEN_MS = 2000
 """The default time after which a ring misses a silent node."""
+TOKEN_EACH_MS = 250
+"""The token passes each node, and may wait for a CPU of the host at each."""
 
 PAUSE_PER_PAIR_S = 0.0005
 

@@ -10,7 +10,10 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 
 CONTAINER_LIMIT = Path("/sys/fs/cgroup/memory.max")
+MAP_LIMIT = Path("/proc/sys/vm/max_map_count")
 
+MAPPINGS = 256
+"""Each kernel needs about 50 at its boot, whatever the cluster's size."""
 BOOTED_MIB = 170
 """What an idle node and its passt take; the rest of a node's memory costs nothing until its use."""
 LIMITS = (
@@ -43,6 +46,11 @@ def check_room(new: int, running: int = 0) -> None:
         raise SsiError(
             f"the new nodes need {new * BOOTED_MIB} MiB of memory, and this host has {free} free",
             hint=f"that is enough for {free // BOOTED_MIB} nodes",
+        )
+    if MAP_LIMIT.exists() and (most := int(MAP_LIMIT.read_text())) < MAPPINGS:
+        raise SsiError(
+            f"a node needs {MAPPINGS} mappings, and the limit is {most}",
+            hint="raise `sysctl vm.max_map_count`",
         )
     for name, limit, which, each, command in LIMITS:
         most, wanted = resource.getrlimit(limit)[which], each * (new + running)

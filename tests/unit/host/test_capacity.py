@@ -26,3 +26,10 @@ def test_running_nodes_count_against_the_limit_of_processes():
             capacity.check_room(1, running=6)
     finally:
         resource.setrlimit(resource.RLIMIT_NPROC, before)
+
+
+def test_a_host_with_few_mappings(tmp_path, monkeypatch):
+    (limit := tmp_path / "max_map_count").write_text("40\n")
+    monkeypatch.setattr(capacity, "MAP_LIMIT", limit)
+    with pytest.raises(SsiError, match="needs 256 mappings, and the limit is 40"):
+        capacity.check_room(1)

@@ -173,6 +173,8 @@ class Control:
         async def start() -> list[int]:
             wanted = {node: hosts.get(node) or self._supervisor.hosts.name_of(node) for node in new}
             await self._supervisor.hosts.prepare(wanted, partial(_send_notice, line))
+            if self._supervisor.members:
+                self._supervisor.grow(new)
             return await self._supervisor.start(new, report)
 
         booting = asyncio.create_task(start())

@@ -40,7 +40,7 @@ class Fencing:
         self._changes = changes
         self._crash = crash
         self._give_orders = give_orders
-        self._grace_s = GRACE_TOKENS * token_ms / 1000
+        self.token_ms = token_ms
         self._admitted: dict[int, float] = {}
         """When each node was last admitted, and so could first be a reason for a fence."""
 
@@ -77,7 +77,7 @@ class Fencing:
         verdict = judge()
         if verdict is Verdict.WAIT:  # for the other side's reports
             in_time = await self._changes.wait_within(
-                self._grace_s, lambda: judge() is not Verdict.WAIT
+                GRACE_TOKENS * self.token_ms / 1000, lambda: judge() is not Verdict.WAIT
             )
             verdict = judge(final=not in_time)
         logger.info("node%d asks to fence node%d: %s", requester.number, victim, verdict.value)

@@ -43,6 +43,7 @@ class Hosts:
         self._switch = switch
         self._group = group
         self._root = root
+        self.token_ms = spec.token_ms
         self._cpus = Cpus(spec.cpus)
         self._tasks = [group.create_task(self._cpus.watch())]
         self._runs = itertools.count(1)
@@ -130,7 +131,7 @@ class Hosts:
             node=node, kernel=cluster.kernel, ramdisk=cluster.ramdisk, root=self.disk_of(node),
             swap=place.swap(node), memory_mib=cluster.memory_mib + serving_mib, umid=umid,
             uml_dir=place.runtime / "uml", guarded=cluster.guarded, cpus=cluster.cpus,
-            extra=tuple(self._list_parameters(node)),
+            turns=self._cpus.turns, extra=tuple(self._list_parameters(node)),
         )  # fmt: skip
         async with run_node(
             spec, network=await self._switch.attach(node), held=self._root,
@@ -157,7 +158,7 @@ class Hosts:
 
     def _list_parameters(self, node: int) -> Iterator[str]:
         """Yield the cluster's parameters for the nodes' kernel command lines."""
-        yield f"ssi.token_ms={self._spec.token_ms}"
+        yield f"ssi.token_ms={self.token_ms}"
         if self._spec.disks > 1:
             yield "ssi.root=mirror"
             if node in STORAGE_NODES:

@@ -29,14 +29,15 @@ from ssi.common.hostmessages import (
     NeedJournal,
     PhaseReached,
     RingChanged,
+    RootClean,
     RootServed,
     StreamMark,
+    TokenTime,
     Trouble,
-    Unmounted,
 )
 from ssi.common.nodes import FEW, MAX_NODE, fold_nodes
 from ssi.common.tagged import Dispatcher, Tagged
-from ssi.common.totem import allow_waiting_s
+from ssi.common.totem import TOKEN_EACH_MS, allow_waiting_s
 from ssi.common.wire import Message
 from ssi.host.cluster.detection import Detection
 from ssi.host.cluster.diskspace import explain_full_disk
@@ -116,7 +117,7 @@ class Supervisor:
         self.dispatcher.on(RingChanged, self._on_ring)
         self.dispatcher.on(Membership, self._on_membership)
         self.dispatcher.on(Going, self._on_going)
-        self.dispatcher.on(Unmounted, self._on_unmounted)
+        self.dispatcher.on(RootClean, self._on_clean)
         self.dispatcher.on(Trouble, self._on_trouble)
         self.dispatcher.on(Dying, self._on_dying)
         self.dispatcher.on(NeedJournal, self.journals.on_need)
@@ -165,6 +166,14 @@ class Supervisor:
         for node, error in sorted(failures.items()):
             self._note_loss(node, f"the node did not come up: {error}")
         return sorted(failures)
+
+    def grow(self, nodes: Collection[int]) -> None:
+        """Give the ring the token time that it needs with `nodes`."""
+        size = len({*nodes, *self.members, *self.switch.apart})
+        if size > FEW and (token_ms := size * TOKEN_EACH_MS) > self.hosts.token_ms:
+            logger.info("the token time is now %d ms", token_ms)
+            self.hosts.token_ms = self._fencing.token_ms = self._suspects.token_ms = token_ms
+            self._send_all(TokenTime(token_ms))
 
     def is_alive(self, member: Member) -> bool:
         """Return whether this boot of a node runs."""
@@ -232,7 +241,7 @@ class Supervisor:
         self._exports.release(node)
         if server := self._exports.find_holder(node):
             self._give_orders()
-            timeout_s = 2 * allow_waiting_s(self.spec.token_ms)
+            timeout_s = 2 * allow_waiting_s(self.hosts.token_ms)
             if not await self.changes.wait_within(
                 timeout_s, lambda: not self._exports.find_holder(node)
             ):
@@ -335,7 +344,7 @@ class Supervisor:
             # init may be running its shutdown entries, which have their own time limit.
             stopping = any(member.phase == "stopping" for member in self.members.values())
             await self.changes.wait_within(STOPPING_S if stopping else 0, lambda: not self.members)
-        late = sorted(node for node, member in self.members.items() if not member.is_unmounted)
+        late = sorted(node for node, member in self.members.items() if not member.is_clean)
         await self.crash(list(self.members))
         return late
 
@@ -376,6 +385,8 @@ class Supervisor:
             raise ProtocolError("the hello gives another node's number")
         member.boot = hello.boot[:64]
         member.virtual.line.post(Key(self._key))
+        if self.hosts.token_ms != self.spec.token_ms:
+            member.virtual.line.post(TokenTime(self.hosts.token_ms))
         if self.spec.disks == 1:  # the mirror's leader needs no orders
             has_disk = bool(self.hosts.disk_of(member.number))
             self._exports.greeted(member.number, member.boot, has_disk=has_disk)
@@ -422,16 +433,16 @@ class Supervisor:
     def _on_going(self, going: Going, member: Member) -> None:
         member.going = going.how[:20]
 
-    def _on_unmounted(self, _: Unmounted, member: Member) -> None:
-        member.is_unmounted = True
+    def _on_clean(self, _: RootClean, member: Member) -> None:
+        member.is_clean = True
         self._exports.release(member.number)
         self._give_orders()
         self._switch_off()
 
     def _switch_off(self) -> None:
-        """End a large cluster's nodes at once, when none has the root any more."""
+        """End a large cluster's nodes at once, when none writes to the root any more."""
         members = self.members.values()
-        if all(one.is_unmounted for one in members) and any(one.why is None for one in members):
+        if all(one.is_clean for one in members) and any(one.why is None for one in members):
             self._group.create_task(self.crash(list(self.members)))
 
     def _on_trouble(self, trouble: Trouble, member: Member) -> None:

@@ -30,12 +30,15 @@ class Suspects:
 
     def __init__(self, arbiter: Arbiter, token_ms: int) -> None:
         self._arbiter = arbiter
-        self._running_s = totem.allow_running_s(token_ms)
-        self._waiting_s = totem.allow_waiting_s(token_ms)
+        self.token_ms = token_ms
         self._heard: dict[int, frozenset[int]] = {}
         self._spoke_s: dict[int, float] = {}
         self._silences: dict[int, dict[int, Silence]] = {}
         """By witness, and by the node that the witness misses."""
+
+    @property
+    def _running_s(self) -> float:
+        return totem.allow_running_s(self.token_ms)
 
     def forget(self, witness: int) -> None:
         """Drop the reports of a node that has a new ring, or has ended."""
@@ -77,7 +80,7 @@ class Suspects:
         return silence.extend(now_s, activity.cpu_s, could_run=could_run)
 
     def _decide(self, witness: int, node: int, silence: Silence) -> Decision | None:
-        is_overdue = silence.waited_s >= self._waiting_s
+        is_overdue = silence.waited_s >= totem.allow_waiting_s(self.token_ms)
         if not (is_overdue or silence.ran_s >= self._running_s):
             return None
         if not (self._arbiter.has_locks(witness) and self._arbiter.is_standing(node)):

@@ -148,7 +148,7 @@ class Agent:
                 ramdisk=store.directory() / order.ramdisk,
                 root=None, swap=Path(f"/proc/self/fd/{swap.fileno()}"),
                 memory_mib=order.memory_mib, umid=order.umid, uml_dir=self._directory,
-                guarded=order.guarded, cpus=order.cpus, extra=order.extra,
+                guarded=order.guarded, cpus=order.cpus, turns=self._cpus.turns, extra=order.extra,
             )  # fmt: skip
             network = await self._switch.attach(order.node)
             stack.push_async_callback(self._switch.detach, order.node)
@@ -160,9 +160,17 @@ class Agent:
         return {"group": node.process.group}
 
     async def _live(self, node: VirtualNode, stack: contextlib.AsyncExitStack, log: Path) -> None:
+        dropped = 0
+
         def show(data: bytes) -> None:
-            if self._link.waiting() < BEHIND:
-                self._link.post(Data(node.number, "console", data))
+            nonlocal dropped
+            if self._link.waiting() >= BEHIND:
+                dropped += len(data)
+                return
+            if dropped:
+                data = b"\r\n[ssi: the slow link has dropped %d bytes]\r\n" % dropped + data
+            dropped = 0
+            self._link.post(Data(node.number, "console", data))
 
         show(node.console.past)
         node.console.watchers.add(show)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import enum
 import os
+import signal
 from collections.abc import Mapping, Sequence
 
 from ssi.common.wire import Value
@@ -13,6 +14,7 @@ from ssi.host.uml.process import read_group
 _TICKS = os.sysconf("SC_CLK_TCK")
 _USED = slice(11, 15)
 """In /proc/PID/stat, behind the name: the CPU times of the process and of its ended children."""
+_BLOCKED = 29
 
 
 class Doing(enum.StrEnum):
@@ -38,7 +40,9 @@ def sum_up(kernel: int, stats: Mapping[int, Sequence[str]]) -> Activity:
     # A guarded kernel traces its own processes.
     if states & {"T", "D"} or stats.get(kernel, "?")[0] == "t":
         return Activity(Doing.HELD, cpu_s)
-    return Activity(Doing.RUNNABLE if "R" in states else Doing.IDLE, cpu_s)
+    # A kernel that waits for its turn blocks its timer's signal (uml-turns.patch).
+    waits = kernel in stats and int(stats[kernel][_BLOCKED]) >> (signal.SIGALRM - 1) & 1
+    return Activity(Doing.RUNNABLE if waits or "R" in states else Doing.IDLE, cpu_s)
 
 
 def read_activity(group: int) -> Activity:

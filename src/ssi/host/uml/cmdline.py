@@ -27,6 +27,8 @@ class NodeSpec(Value):
     guarded: bool = False
     """Whether the node's users are kept out of its kernel's memory."""
     cpus: int = 1
+    turns: int | None = None
+    """The descriptor of Cpus.turns."""
     extra: tuple[str, ...] = ()
 
 
@@ -50,6 +52,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         os.fspath(spec.kernel),
         f"mem={spec.memory_mib}M",
         *[f"ncpus={spec.cpus}"] * (spec.cpus > 1),
+        *[f"turns={spec.turns}"] * (spec.turns is not None),
         # Unique for each run: with a stale name UML silently takes a random one.
         f"umid={spec.umid}",
         f"uml_dir={spec.uml_dir}",

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """On which CPU of the host each node runs.
 
-The kernel of a node and the programs on it are processes of the host that take turns at each
-system call. On one CPU a turn is a context switch. On two, each turn must wake the idle
+The kernel of a node and the programs on it are processes of the host that hand over at each
+system call. On one CPU a handover is a context switch. On two, each must wake the idle
 CPU, and a program takes up to four times as long to start. So the supervisor binds all of a
 node's processes to as many CPUs as the node has. It rebinds a node of one CPU when that CPU is
-overloaded and another is idle.
+overloaded and another is idle. Many nodes on one CPU run one after the other (uml-turns.patch).
 """
 
 from __future__ import annotations
@@ -16,9 +16,11 @@ import itertools
 import logging
 import os
 import random
+import weakref
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from ssi.common.nodes import FEW
 from ssi.host.uml.activity import read_activity
 from ssi.host.uml.process import group_members
 
@@ -31,6 +33,8 @@ ALONE = 0.8
 """A node that gets this share of its CPU has no competitor, and stays."""
 RESTS = 0.02
 """A node that uses less relieves no CPU, and would crowd the other one later."""
+TURN_NS = 4_000_000
+TURNS_BYTES = 64 << 10
 
 _TICKS = os.sysconf("SC_CLK_TCK")
 _IDLE = slice(3, 5)
@@ -48,16 +52,27 @@ class Cpus:
         self._next = itertools.cycle(self._all)
         self._nodes: dict[int, int] = {}
         """Node numbers by process group."""
+        self.turns = os.memfd_create("turns")
+        """The file in which the kernels queue for their turns."""
+        weakref.finalize(self, os.close, self.turns)
+        os.ftruncate(self.turns, TURNS_BYTES)
+
+    def _set_turn(self) -> None:
+        # A node's CPU must not wait for a turn while another spins for its lock.
+        is_crowded = self._each == 1 and len(self._nodes) > max(FEW, len(self._all))
+        os.pwrite(self.turns, (TURN_NS * is_crowded).to_bytes(4, "little"), 0)
 
     @contextlib.contextmanager
     def binding(self, node: int, group: int) -> Iterator[None]:
         """Bind a node's process group to CPUs for its life: its own, while there are enough."""
         self._nodes[group] = node
         try:
+            self._set_turn()
             _pin(group, set(itertools.islice(self._next, self._each)))
             yield
         finally:
             del self._nodes[group]
+            self._set_turn()
 
     async def watch(self) -> None:
         """Rebind nodes from overloaded to idle CPUs, until cancelled."""

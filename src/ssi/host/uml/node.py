@@ -95,11 +95,10 @@ async def run_node(
             root=links.name(spec.root, "root") if spec.root else None,
         )  # fmt: skip
         log = stack.enter_context(uml_log.open("ab"))
-        process = await UmlProcess.start(
-            uml_argv(spec, wires),
-            pass_fds=(*wires.console, wires.line, wires.fence, wires.streams, wires.network, held),
-            log=log,
-        )
+        inherited = [*wires.console, wires.line, wires.fence, wires.streams, wires.network, held]
+        if spec.turns is not None:
+            inherited.append(spec.turns)
+        process = await UmlProcess.start(uml_argv(spec, wires), pass_fds=inherited, log=log)
         theirs.close()  # only the kernel holds its ends from now on
         sample = partial(read_activity, process.group)
         node = VirtualNode(spec.node, process, sample, console, line, fence, streams)

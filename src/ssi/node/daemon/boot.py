@@ -17,6 +17,7 @@ from ssi.common.hostmessages import (
     NeedJournal,
     PhaseName,
     PhaseReached,
+    TokenTime,
     Trouble,
     Vote,
 )
@@ -25,7 +26,7 @@ from ssi.node.base.hostline import HostLine
 from ssi.node.base.pids import claim_range, maintain_range
 from ssi.node.base.settings import MIRROR, Settings
 from ssi.node.base.waiting import by_own_thread
-from ssi.node.cluster import dlm
+from ssi.node.cluster import corosync, dlm
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.members import Members
 from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
@@ -65,6 +66,21 @@ class Boot:
         self._released.set()
         host.on(Hold, lambda hold: self._released.clear() if hold.holds else self._released.set())
         host.on(AddJournals, self._on_journals)
+        self._token_turn = asyncio.Lock()
+        host.on(TokenTime, self._on_token)
+
+    def _on_token(self, order: TokenTime) -> None:
+        if order.ms != self._settings.token_ms:
+            self._group.create_task(self._set_token(order.ms))
+
+    async def _set_token(self, token_ms: int) -> None:
+        async with self._token_turn:
+            await self._cluster.changes.wait_for(lambda: self._members.view is not None)
+            try:
+                for key, value in corosync.list_times(token_ms).items():
+                    await root.run("corosync-cmapctl", "-s", key, "u32", str(value))
+            except SsiError as error:
+                logger.warning("the token time stays: %s", error)
 
     def _report(self, phase: PhaseName) -> None:
         uptime = float(Path("/proc/uptime").read_text().split()[0])

@@ -10,7 +10,7 @@ import signal
 import time
 
 from ssi.common.errors import SsiError
-from ssi.common.hostmessages import Going, PhaseReached, Trouble, Unmounted
+from ssi.common.hostmessages import Going, PhaseReached, RootClean, Trouble
 from ssi.node.base.hostline import HostLine
 from ssi.node.base.processes import find_process, kill, list_exiting, list_userland
 from ssi.node.base.smallfiles import read_record
@@ -81,6 +81,20 @@ async def end_userland() -> None:
         await wait_until(lambda: not _kill_users(), timeout_s=STEP_S)
 
 
+async def _end_writing() -> bool:
+    """Make the root read-only; False if some writer does not end."""
+    for _ in range(round(STEP_S / AGAIN_S)):
+        _kill_users()
+        try:
+            await root.make_read_only()
+        except SsiError as error:
+            logger.info("%s", error)
+            await asyncio.sleep(AGAIN_S)
+        else:
+            return True
+    return False
+
+
 async def _give_up_root(timeout_s: float) -> bool:
     """Unmount the root, whose last users may still be ending; False if the time is up."""
     until_s = time.monotonic() + timeout_s
@@ -105,7 +119,8 @@ async def leave(
 
     `how` is the whole cluster's action (state.init.How): for a reboot, the host switches the
     virtual nodes on again when all have left. `together` counts the nodes of a large cluster that
-    the host switches off at once: each single leave would cost a new ring.
+    the host switches off at once: each single leave would cost a new ring, and each unmount a
+    recovery of the locks.
     """
     host.send(Going(how))
     host.send(PhaseReached("leaving"))
@@ -115,13 +130,16 @@ async def leave(
     listener.end_calls()  # a killed process may wait for the porter's answer
     segments.remove_all()
     unmount_s = UNMOUNT_S + UNMOUNT_EACH_S * together
+    if together and not disk.must_close and await _end_writing():
+        host.send(RootClean())
+        await asyncio.sleep(unmount_s)
     if not await _give_up_root(unmount_s):
         # Leaving the ring with a lockspace would have us fenced; the host's deadline decides.
         host.send(Trouble("the root is still in use"))
         return False
     await disk.close()
     if together:
-        host.send(Unmounted())
+        host.send(RootClean())
         await asyncio.sleep(unmount_s)
     if pid := find_process("dlm_controld"):
         kill(pid, signal.SIGTERM)

@@ -22,7 +22,7 @@ USERLAND = Path("/run/userland.ns")
 
 GFS2 = Path("/sys/fs/gfs2")
 
-MS_NOATIME = 1024
+MS_RDONLY, MS_REMOUNT, MS_NOATIME = 1, 32, 1024
 
 BLOCKS = Path("/sys/block")
 LOOP_CLR_FD = 0x4C01
@@ -84,6 +84,9 @@ async def run(*argv: str) -> None:
 
 class Disk:
     """The root's disk, as a plain device; ssi.node.services.mirror has the kinds."""
+
+    must_close = False
+    """Whether the disk needs `close` even when the whole cluster goes down."""
 
     def __init__(self, device: str) -> None:
         self._name = device
@@ -168,14 +171,31 @@ def _release_loops() -> None:
             fcntl.ioctl(device, LOOP_CLR_FD)
 
 
-async def leave_root() -> None:
-    """Unmount the root. No userland process may be left."""
+async def _leave_userland() -> None:
     if is_mounted():  # the unmount of Linux 6.12's gfs2 may drop unwritten data
         await run("sync")
     if is_mounted(USERLAND):
         await run("umount", os.fspath(USERLAND))
     with contextlib.suppress(OSError):  # the host's deadline decides
         _release_loops()
+
+
+def _remount_read_only() -> int:
+    # Only a writer can free a removed file that is still cached.
+    (VM / "drop_caches").write_text("2\n")
+    return _call_mount("", SYSROOT, "gfs2", MS_REMOUNT | MS_RDONLY, "")
+
+
+async def make_read_only() -> None:
+    """Leave this node's journal clean, but keep its locks. No userland process may be left."""
+    await _leave_userland()
+    if is_mounted() and (number := await asyncio.to_thread(_remount_read_only)):
+        raise SsiError(f"the root stays writable: {os.strerror(number)}")
+
+
+async def leave_root() -> None:
+    """Unmount the root. No userland process may be left."""
+    await _leave_userland()
     if is_mounted():
         await run("umount", os.fspath(SYSROOT))
 

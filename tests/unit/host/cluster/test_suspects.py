@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import itertools
+import signal
 
 import pytest
 from hypothesis import given
@@ -120,5 +121,10 @@ def test_the_largest_side_of_a_split_lives(labels, chance):
     ("T", "T", Doing.HELD), ("t", "S", Doing.HELD), ("S", "D", Doing.HELD),
 ])  # fmt: skip
 def test_a_node_does_what_its_processes_do(kernel, process, doing):
-    stats = {7: [kernel, *"0" * 20], 8: [process, *"0" * 20]}
+    stats = {7: [kernel, *"0" * 40], 8: [process, *"0" * 40]}
     assert sum_up(7, stats) == Activity(doing, 0)
+
+
+def test_a_kernel_that_waits_for_its_turn_is_not_idle():
+    blocked = str(1 << signal.SIGALRM - 1)
+    assert sum_up(7, {7: ["S", *"0" * 28, blocked]}).doing is Doing.RUNNABLE

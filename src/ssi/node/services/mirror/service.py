@@ -61,6 +61,8 @@ async def _disconnect_all(port: int) -> None:
 class MirroredDisk(root.Disk):
     """The disk that the leader serves."""
 
+    must_close = True
+
     def __init__(self, settings: Settings, cluster: Cluster, host: HostLine) -> None:
         self._settings = settings
         self._cluster = cluster
