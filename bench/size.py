@@ -7,22 +7,28 @@ A node that is lost unasked gives exit status 1.
 from __future__ import annotations
 
 import argparse
+import json
 import statistics
 import subprocess
 import time
+from pathlib import Path
 
 from bench.idle import find_own, read_cpu_s, sum_pss
 from bench.rows import report, say
 from bench.setting import NO_WINDOWS, place_of, running
 from bench.workshop import time_way
+from ssi.host.capacity import BOOTED_MIB, read_available_mib
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.requests import Remove
+from ssi.host.uml.cpus import TURN_NS
 from ssi.host.uml.process import group_members
-from support.clusters import Cluster, wait_until
+from support.clusters import Cluster, run_in_ramdisk, wait_until
 
 SETTLE_S, IDLE_S, SERVICES_S = 15, 16, 1800
 CALLS = 5
 WRITE = "echo >>size && sync size"
+TURNS_AT = 32
+CALLING = "onall dd if=/dev/zero of=/dev/null count=1000 status=none"
 
 Figures = dict[tuple[str, str], float]
 """By name and unit."""
@@ -33,9 +39,19 @@ def time_verb(cluster: Cluster, *words: str) -> float:
     began = time.monotonic()
     environment = cluster.ssi.person.environment
     done = subprocess.run(["ssi", *words], env=environment, capture_output=True, check=False)
-    if done.returncode:
+    if done.returncode or b"killed" in done.stderr:
         raise SystemExit(f"ssi {' '.join(words)}: {done.stderr.decode()}")
     return time.monotonic() - began
+
+
+def have_services(cluster: Cluster, count: int) -> bool:
+    """Return whether each node runs its sshd, and init has run all rc.nodeup."""
+    time.sleep(count / 50)  # frequent polls would slow the start
+    state = json.loads(run_in_ramdisk(cluster, 2, "cat /run/ssi/state.json").out)["state"]
+    reports = [(one["unit"], one["state"]) for one in state["services"]["reports"]]
+    if failed := [unit for unit, now in reports if now == "failed"]:
+        raise SystemExit(f"these units have failed: {failed}")
+    return reports.count(("ssh.service", "active")) == count and not state["view"]["events"]
 
 
 def measure_idle(cluster: Cluster, count: int) -> Figures:
@@ -51,15 +67,28 @@ def measure_idle(cluster: Cluster, count: int) -> Figures:
     }
 
 
+def report_turns(cluster: Cluster) -> None:
+    """Report what the kernels gain by taking turns: the supervisor's file switches them."""
+    fds = (fd for pid in find_own(cluster) for fd in Path(f"/proc/{pid}/fd").iterdir())
+    switch = next(fd for fd in fds if "memfd:turns" in str(fd.resolve()))
+    times: dict[int, list[float]] = {0: [], TURN_NS: []}
+    for turn_ns in 3 * [*times]:
+        with switch.open("r+b") as file:
+            file.write(turn_ns.to_bytes(4, "little"))
+        times[turn_ns].append(time_way(cluster, "/", ("bash", CALLING)))
+    what = f"{TURNS_AT} nodes: 2000 system calls on each"
+    report(what, "ms", times[TURN_NS], "without turns", times[0])
+
+
 def measure(cluster: Cluster, count: int) -> Figures:
     """Start the stopped cluster with `count` nodes and a fresh root, measure it, and stop it."""
     number = str(cluster.number)
     start_s = time_verb(cluster, "start", str(count), "-c", number, "--fresh", *NO_WINDOWS)
     began = time.monotonic() - start_s
-    wait_until(cluster.is_settled, "init has run all rc.nodeup", timeout_s=SERVICES_S)
+    wait_until(lambda: have_services(cluster, count), "all services run", timeout_s=SERVICES_S)
     figures = {
         ("start, per node", "s"): start_s / count,
-        ("start and all rc.nodeup, per node", "s"): (time.monotonic() - began) / count,
+        ("start and all services, per node", "s"): (time.monotonic() - began) / count,
         **measure_idle(cluster, count),
     }
     # The later commands end all nodes' rest, which keeps the host's CPUs busy for seconds.
@@ -67,6 +96,8 @@ def measure(cluster: Cluster, count: int) -> Figures:
         way = "bash", command.replace("N", str(count))
         times = [time_way(cluster, "/", way) for _ in range(CALLS)]
         figures[f"`{command}`", "ms"] = statistics.median(times)
+    if count == TURNS_AT:
+        report_turns(cluster)
     time_way(cluster, "/root", ("bash", WRITE), count)  # the victim has the file's lock
     began = time.monotonic()
     ask(place_of(cluster), Remove([count]))
@@ -81,12 +112,15 @@ def measure(cluster: Cluster, count: int) -> Figures:
 def main() -> None:
     """Measure and report."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 16, 32])
+    parser.add_argument("--nodes", type=int, nargs="+", default=[4, 100, 64, 32, 16])
     first, *others = parser.parse_args().nodes
     with running(1) as cluster:
         cluster.ssi("stop", str(cluster.number))
         baseline = measure(cluster, first)
         for count in others:
+            if count * BOOTED_MIB > read_available_mib():
+                say(f"{count} nodes are left out: this host lacks the memory")
+                continue
             say(f"{count} nodes")
             for (what, unit), value in measure(cluster, count).items():
                 theirs = baseline[what, unit]

@@ -31,7 +31,7 @@ BENCHES = (
 )  # fmt: skip
 RESULTS = TOP / "build/bench"
 PAGE = TOP / "bench/figures.md"
-TIMEOUT_S = 1200
+TIMEOUT_S = 2400
 
 HEAD = """\
 # Figures
