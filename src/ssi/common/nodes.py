@@ -52,3 +52,8 @@ def fold_nodes(nodes: Iterable[int]) -> str:
         else:
             runs.append([node])
     return ",".join("-".join(map(str, run)) for run in runs) or "none"
+
+
+def find_slack(size: int) -> int:
+    """Return the factor of timeouts and pauses among `size` nodes, which may share CPUs."""
+    return max(1, size // FEW)

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 
 from ssi.common import totem
 from ssi.common.hostmessages import Heard
-from ssi.common.nodes import fold_nodes
+from ssi.common.nodes import find_slack, fold_nodes
 from ssi.host.cluster.fencing import Crash
 from ssi.host.cluster.member import Member
 from ssi.host.cluster.suspects import Suspects
@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 AGAIN_S = 0.2
 """corosync drops a leave that comes at a bad moment."""
 FRESH_S = 0.2
-"""One sample of a node serves the reports of all witnesses."""
+"""One sample of a node serves the reports of all witnesses, and must outlast the sampling of all."""
 
 
 class Detection:
@@ -65,7 +65,8 @@ class Detection:
         self._group.create_task(self._send_leave(witness, gone))
 
     def _sample(self, node: int) -> Activity:
-        if node not in self._samples or time.monotonic() - self._samples[node][0] > FRESH_S:
+        fresh_s = FRESH_S * find_slack(len(self._members))
+        if node not in self._samples or time.monotonic() - self._samples[node][0] > fresh_s:
             activity = self._members[node].virtual.read_activity()
             self._samples[node] = time.monotonic(), activity
         return self._samples[node][1]
@@ -75,7 +76,7 @@ class Detection:
         while receivers and node not in self._members:
             for receiver in receivers:
                 await self._send_leave(receiver, {node})
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(AGAIN_S * find_slack(len(receivers)))
             receivers = [member for member in self._members.values() if node in member.ring]
 
     async def _send_leave(self, receiver: Member, gone: Collection[int]) -> None:

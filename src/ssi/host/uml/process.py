@@ -8,7 +8,7 @@ import contextlib
 import ctypes
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import IO
 
@@ -53,17 +53,29 @@ def read_proc(pid: int, name: str) -> str:
 
 def group_members(group: int) -> list[int]:
     """Return the PIDs of the living processes in process group `group`."""
-    return list(read_group(group))
 
-
-def read_group(group: int) -> dict[int, list[str]]:
-    """Return the fields of /proc/PID/stat behind the name, for each living process in `group`."""
-    stats = {}
-    for pid in list_processes():
+    def may_belong(pid: int) -> bool:
         # A hundred nodes have thousands of processes, and this call is far cheaper than the file.
         with contextlib.suppress(OSError):
-            if os.getpgid(pid) != group:
-                continue
+            return os.getpgid(pid) == group
+        return True
+
+    return list(read_stats(group, filter(may_belong, list_processes())))
+
+
+def list_family(pid: int) -> list[int]:
+    """Return a process and its children: all of a living kernel, without a scan of /proc."""
+    threads = Path(f"/proc/{pid}/task")
+    with contextlib.suppress(OSError):
+        lists = [read_proc(pid, f"task/{thread.name}/children") for thread in threads.iterdir()]
+        return [pid, *map(int, " ".join(lists).split())]
+    return []
+
+
+def read_stats(group: int, pids: Iterable[int]) -> dict[int, list[str]]:
+    """Return the fields of /proc/PID/stat behind the name, for the `pids` that live in `group`."""
+    stats = {}
+    for pid in pids:
         fields = read_proc(pid, "stat").rpartition(")")[2].split()
         if fields and int(fields[2]) == group and fields[0] not in "ZX":
             stats[pid] = fields
