@@ -19,6 +19,9 @@ from ssi.host.far.placement import MAIN
 
 NODE_HEADINGS = ("ID", "Node", "State", "Ring", "Quorate", "View", "Init", "Process")
 
+WIDEST = 45
+"""A longer list of nodes would break a line of 80 columns."""
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-v", "--verbose", action="store_true", help="a line for each node")
@@ -44,7 +47,10 @@ def _status(place: ClusterPlace) -> dict[str, Any]:
 
 
 def _summarize(cluster: dict[str, Any]) -> tuple[object, ...]:
-    nodes = " ".join(str(node["node"]) for node in cluster["nodes"]) or "none"
+    numbers = [node["node"] for node in cluster["nodes"]]
+    nodes = " ".join(map(str, numbers)) or "none"
+    if len(nodes) > WIDEST:
+        nodes = fold_nodes(numbers)
     state, started = cluster["state"], cluster["started"]
     date = time.strftime("%b %d %Y, %H:%M:%S %Z", time.localtime(started)) if started else "-"
     return cluster["id"], nodes if state == "running" else state, date
