@@ -18,6 +18,7 @@
 #include <stdarg.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -165,11 +166,15 @@ static void release(struct held *held)
 	held->length = 0;
 }
 
+/* dlm_controld lists the ring only in its main loop; until then, ssid's count holds. */
 static unsigned count_ring(void)
 {
+	const char *const first = getenv("SSI_RING");
 	struct stat directory;
 
-	return stat("/sys/kernel/config/dlm/cluster/comms", &directory) ? 0 : (unsigned)directory.st_nlink - 2;
+	if (!stat("/sys/kernel/config/dlm/cluster/comms", &directory) && directory.st_nlink > 2)
+		return (unsigned)directory.st_nlink - 2;
+	return first ? (unsigned)atoi(first) : 0;
 }
 
 static int64_t now_ms(void)

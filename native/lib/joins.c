@@ -72,7 +72,7 @@ static uint32_t hop, last_message;
 static int rotations;
 
 static uint32_t own_node;
-static bool is_alone = true;
+static bool is_alone = true, is_repeating;
 
 /* Copies the beginning of a message; returns whether that is a packet of the ring's protocol. */
 static bool parse(const struct msghdr *message, ssize_t size, struct packet *packet)
@@ -95,6 +95,7 @@ static void count_rotation(const struct packet *packet)
 	if (packet->token.ring.number > ring.number) {
 		ring = packet->token.ring;
 		rotations = ROTATIONS;
+		is_repeating = false;
 	} else if (packet->token.ring.number < ring.number) {
 		return;
 	} else if (rotations && packet->token.hop != hop) {
@@ -156,11 +157,23 @@ static bool is_early_repetition(const struct join *join)
 
 	(void)clock_gettime(CLOCK_MONOTONIC, &now);
 	now_us = now.tv_sec * 1000000 + now.tv_nsec / 1000;
-	if (now_us < next_us && !memcmp(join, &last, sizeof(last)))
+	is_repeating = now_us < next_us && !memcmp(join, &last, sizeof(last));
+	if (is_repeating)
 		return true;
 	last = *join;
 	next_us = now_us + (int64_t)join->known * join->known * PAUSE_PER_PAIR_US;
 	return false;
+}
+
+/*
+ * corosync sleeps before each join (send_join), also before one that is dropped here. On a crowded host
+ * the next join is then due, and corosync would read fewer joins than arrive, for ever.
+ */
+int usleep(useconds_t time_us)
+{
+	const struct timespec time = { time_us / 1000000, time_us % 1000000 * 1000 };
+
+	return is_repeating ? 0 : nanosleep(&time, NULL);
 }
 
 /* A corosync that sends a join has given up its ring, for example after the token's loss. */

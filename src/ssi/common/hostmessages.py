@@ -68,6 +68,10 @@ class Going(Tagged, kind="going"):
     how: str
 
 
+class Held(Tagged, kind="held"):
+    """The node could come up, and waits for the end of its Hold."""
+
+
 class RootClean(Tagged, kind="root-clean"):
     """A large cluster goes down: the node writes no more, and waits to be switched off with all."""
 
@@ -142,7 +146,7 @@ class Admit(Tagged, kind="admit"):
 
 
 class Hold(Tagged, kind="hold"):
-    """Whether the node is to wait after its mount, for the other joiners of a large cluster."""
+    """Whether the node is to wait before it comes up, for the other joiners of a large cluster."""
 
     holds: bool
 

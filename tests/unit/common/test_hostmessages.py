@@ -19,6 +19,7 @@ LINES = {
     m.Heard((2,)): '"is":"silence","heard":[2]',
     m.Membership(3, (1,), 0, "UP"): '"is":"member","view":3,"members":[1],"init":0,"state":"UP"',
     m.TokenTime(2500): '"is":"token-time","ms":2500',
+    m.Held(): '"is":"held"',
     m.RootClean(): '"is":"root-clean"',
     m.Going("halt"): '"is":"going","how":"halt"',
     m.Log(1, 2, "ssid", "x"): '"is":"log","time":1,"view":2,"source":"ssid","text":"x"',

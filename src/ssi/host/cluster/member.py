@@ -46,6 +46,7 @@ class Member:
     membership: Membership = NO_VIEW
     going: str = ""
     """The kind of cluster shutdown that this node reports: poweroff, halt or reboot."""
+    is_held: bool = False
     is_clean: bool = False
     why: str | None = None
     """Why the node ends: empty if the end was requested, None while the reason is unknown."""

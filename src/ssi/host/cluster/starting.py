@@ -91,10 +91,10 @@ class Starting:
                 group.create_task(self._wait_up(member))
 
     async def _mount_all(self, joiners: Sequence[Member]) -> None:
-        """Let no joiner's services slow the mounts, which GFS2 allows only one at a time."""
+        """Let no joiner's services slow the mounts and directories, which come one at a time."""
 
         def count_mounting() -> int:
-            return sum(self._is_well(one) and one.phase in {"ring", "locks"} for one in joiners)
+            return sum(self._is_well(one) and not (one.is_held or one.ready) for one in joiners)
 
         for member in joiners:
             member.virtual.line.post(Hold(holds=True))

@@ -21,6 +21,7 @@ from ssi.common.hostmessages import (
     Going,
     Heard,
     Heartbeat,
+    Held,
     Hello,
     JournalsAdded,
     Key,
@@ -116,6 +117,7 @@ class Supervisor:
         self.dispatcher.on(PhaseReached, self._on_phase)
         self.dispatcher.on(RingChanged, self._on_ring)
         self.dispatcher.on(Membership, self._on_membership)
+        self.dispatcher.on(Held, self._on_held)
         self.dispatcher.on(Going, self._on_going)
         self.dispatcher.on(RootClean, self._on_clean)
         self.dispatcher.on(Trouble, self._on_trouble)
@@ -428,6 +430,10 @@ class Supervisor:
 
     def _on_membership(self, membership: Membership, member: Member) -> None:
         member.membership = membership
+        self.changes.notify()
+
+    def _on_held(self, _: Held, member: Member) -> None:
+        member.is_held = True
         self.changes.notify()
 
     def _on_going(self, going: Going, member: Member) -> None:

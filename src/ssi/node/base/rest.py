@@ -7,10 +7,14 @@ A wakeup with cold caches costs more than a poll's own work, so all polls share 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import os
+import time
+from collections.abc import Callable
 
 from ssi.common.changes import Changes
+from ssi.node.base.processes import find_process
 from ssi.node.base.smallfiles import closing_fd
 
 WATCH_S = 1.0
@@ -21,6 +25,8 @@ BUSY = 0.1
 SLOWER = 8
 """The factor by which a resting node's polls are rarer."""
 LINE = 128
+CPUCLOCK_SCHED = 2
+"""The low bits in the ID of a process's CPU clock, as clock_getcpuclockid(3) makes it."""
 
 
 async def tick(period_s: float) -> None:
@@ -64,8 +70,13 @@ class Rest:
             due = self._looks + SLOWER * (math.ceil(period_s / WATCH_S) - 1)
             await self._changes.wait_for(lambda: not self or self._looks > due)
 
-    async def watch(self) -> None:
-        """Look at the node's work, until cancelled."""
+    async def watch(self, is_large: Callable[[], bool]) -> None:
+        """Look at the node's work, until cancelled.
+
+        A node cannot tell work from waiting for its host's CPU. So in a large cluster ssid and
+        corosync do not count: their polls would keep all nodes of a crowded host from resting.
+        """
+        corosync = ~(find_process("corosync") or 0) << 3 | CPUCLOCK_SCHED
         cpus = os.cpu_count() or 1
         with (
             closing_fd(os.open("/proc/loadavg", os.O_RDONLY)) as load,
@@ -74,6 +85,9 @@ class Rest:
             while True:
                 await tick(WATCH_S)
                 up_s, idle_s = map(float, os.pread(uptime, LINE, 0).split())
+                if is_large():
+                    with contextlib.suppress(OSError):  # corosync ends when the node leaves
+                        idle_s += time.process_time() + time.clock_gettime(corosync)
                 self.note(int(os.pread(load, LINE, 0).split()[-1]), cpus * up_s - idle_s)
 
 

@@ -25,6 +25,7 @@ logger = logging.getLogger(__name__)
 EVERY_S = 8.0
 TIMEOUT_S = 2.0
 TURN_S = 0.5
+"""The init node gets one node's requests in this time, however large the cluster is."""
 SAMPLES = 4
 
 CALM_S = 0.001
@@ -99,7 +100,8 @@ class Clocks:
         self._followed = leader
 
     async def _wait_other(self, leader: int | None) -> None:
-        await self._cluster.changes.wait_within(EVERY_S, lambda: self._leader != leader)
+        pause_s = max(EVERY_S, TURN_S * self._cluster.size)
+        await self._cluster.changes.wait_within(pause_s, lambda: self._leader != leader)
 
     @property
     def _leader(self) -> int | None:

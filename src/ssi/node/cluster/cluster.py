@@ -353,6 +353,11 @@ class Cluster:
             self._send(message)
         return self._number
 
+    def is_pending(self, operation: Operation[Any]) -> bool:
+        """Return whether `operation` is this node's last unapplied one for its part."""
+        pending = (one.operation for one in reversed(self._outstanding.values()))
+        return operation.dump() == next((one for one in pending if one["on"] == operation.PART), 0)
+
     async def commit(self, operation: Operation[Any], *, timeout_s: float) -> State:
         """Propose an operation; return the resulting state once every living node has that state.
 

@@ -20,11 +20,14 @@ LAST_RESORT_S = 10
 def list_times(token_ms: int) -> dict[str, int]:
     """Return corosync's timeouts by their keys, in the order in which they may grow."""
     consensus_s = totem.allow_waiting_s(token_ms) + LAST_RESORT_S
-    return {"totem.consensus": round(1000 * consensus_s), "totem.token": token_ms}
+    # Each repetition of a join wakes the node, and ssid expects one in each half second.
+    join_ms = min(max(50, token_ms // 80), 350)
+    return {"consensus": round(1000 * consensus_s), "token": token_ms, "join": join_ms}
 
 
 def render_config(settings: Settings) -> str:
     """Return corosync.conf for the node of `settings`."""
+    times = "\n".join(f" {key}: {ms}" for key, ms in list_times(settings.token_ms).items())
     nodes = "".join(
         f" node {{\n  nodeid: {n}\n  name: {node_name(n)}\n  ring0_addr: {node_address(n)}\n"
         # No vote before the root is mounted: joiners alone can then never be a quorum.
@@ -46,8 +49,7 @@ totem {{
  }}
  crypto_cipher: none
  crypto_hash: none
- token: {settings.token_ms}
- consensus: {list_times(settings.token_ms)["totem.consensus"]}
+{times}
  # Else the token time grows by 650 ms with each possible node.
  token_coefficient: 0
  # Up to so many ms before each join message: eight nodes that meet at once, each answering every

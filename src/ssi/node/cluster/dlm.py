@@ -34,14 +34,18 @@ def render_config() -> str:
     )
 
 
-def start_dlm() -> int:
+def start_dlm(ring_size: int) -> int:
     """Start dlm_controld unless it runs; return its PID."""
     pid = find_process("dlm_controld")
     if pid:
         return pid
     CONFIG.write_text(render_config())
     # dlm_controld's log file has all its messages. See native/lib/controld.c.
-    environment = {**os.environ, "LD_PRELOAD": "/usr/lib/ssi/controld.so"}
+    environment = {
+        **os.environ,
+        "LD_PRELOAD": "/usr/lib/ssi/controld.so",
+        "SSI_RING": str(ring_size),
+    }
     return start_process(["dlm_controld", "--foreground"], environment)
 
 

@@ -22,7 +22,7 @@ from ssi.node.base.smallfiles import is_readable
 SENT = Path("/run/ssi/joins.sock")
 """Gets a datagram for each join that this node sends."""
 SO_RCVBUFFORCE = 33
-BUFFER_BYTES = 2 << 20
+BUFFER_BYTES = 4 << 20
 """Each join is charged with a whole frame's buffer, so the default holds only a few joins."""
 JOIN_BYTES = 2048
 HEARD_PAUSES = 3

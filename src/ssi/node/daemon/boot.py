@@ -12,6 +12,7 @@ from ssi.common.errors import SsiError
 from ssi.common.hostmessages import (
     AddJournals,
     Admit,
+    Held,
     Hold,
     JournalsAdded,
     NeedJournal,
@@ -78,7 +79,7 @@ class Boot:
             await self._cluster.changes.wait_for(lambda: self._members.view is not None)
             try:
                 for key, value in corosync.list_times(token_ms).items():
-                    await root.run("corosync-cmapctl", "-s", key, "u32", str(value))
+                    await root.run("corosync-cmapctl", "-s", f"totem.{key}", "u32", str(value))
             except SsiError as error:
                 logger.warning("the token time stays: %s", error)
 
@@ -114,7 +115,7 @@ class Boot:
             self._block_users()
             # The host alone decides which nodes may mount: see docs/internals/quorum.md.
             await self._admitted.wait()
-            dlm.start_dlm()
+            dlm.start_dlm(len(self._members.view.members) if self._members.view else 1)
             timeout_s = DLM_S + DLM_TOKENS * self._settings.token_ms / 1000
             await dlm.wait_ready(self._settings.node, timeout_s=timeout_s)
             self._report("locks")
@@ -159,7 +160,6 @@ class Boot:
 
     async def _open(self, open_userland: Callable[[], Awaitable[None]]) -> None:
         self._report("mounted")
-        await self._released.wait()
         claim_range(self._settings.node)
         self._group.create_task(maintain_range(self._settings.node))
         claim_identifiers(self._cluster)
@@ -172,6 +172,9 @@ class Boot:
         await self._disk.join()
         for step in self._cluster.before_up:
             await step()
+        if not self._released.is_set():
+            self._host.send(Held())
+            await self._released.wait()
         await self._cluster.rise()
         self._report("ready")
         # The caller starts the node's services, which the first command may need.

@@ -148,7 +148,7 @@ async def run(  # noqa: PLR0915 - only wiring
             kernellog.follow(log, at_end=restarted), health.beat(host),
             watchdog.watch(host, log), withdrawal.watch(host), host.listen(), cluster.run(),
             ics.run(), auto_restart("the clock", clocks.run), local.run(), disk.run(),
-            heap.trim(), REST.watch(),
+            heap.trim(), REST.watch(lambda: cluster.size > FEW),
         ):  # fmt: skip
             group.create_task(service)
         opening = group.create_task(open_node())

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from ssi.common.nodes import FEW
+from ssi.common.nodes import find_slack
 from ssi.node.base.settings import Settings
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.cluster import Cluster
@@ -99,7 +99,7 @@ class ProcessSpace:
         """
         group.create_task(self.launcher.run())
         group.create_task(self._run())
-        if not await wait_at_most(KNOWN_S * max(1, self._cluster.size // FEW), self._known.wait()):
+        if not await wait_at_most(KNOWN_S * find_slack(self._cluster.size), self._known.wait()):
             logger.warning("a node does not answer: processes of this node may run there unknown")
 
     @property

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import NodeLost, ProtocolError
-from ssi.common.nodes import FEW, MAX_NODE
+from ssi.common.nodes import MAX_NODE, find_slack
 from ssi.common.wire import Message, Value
 from ssi.node.cluster.state.view import View
 
@@ -67,7 +67,7 @@ class Known:
     @property
     def slack(self) -> int:
         """The factor of a connection's timeouts: all nodes may connect to all at once."""
-        return max(1, len(self._boots) // FEW)
+        return find_slack(len(self._boots))
 
     def check_alive(self, node: int) -> None:
         """Raise NodeLost unless `node` may talk."""

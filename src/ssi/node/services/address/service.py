@@ -208,11 +208,13 @@ class ClusterAddress:
                 self._paths = list_in_run()
             if localhost and awaited > seen:
                 self._releases.start(self._release(localhost, awaited))
-            elif news := self._find_news():
+            elif (news := self._find_news()) and not self._cluster.is_pending(news):
                 self._cluster.propose(news)
             seen = changed
             self._poll_now.clear()
-            is_calm = localhost and REST and not self._list_unsettled()
+            is_calm = (
+                localhost and (REST or self._cluster.size > FEW) and not self._list_unsettled()
+            )
             await wait_at_most(POLL_S * (SLOWER if is_calm else 1), self._poll_now.wait())
 
     def _find_news(self) -> Listen | None:
@@ -332,7 +334,8 @@ class ClusterAddress:
             )
 
         is_director = self._cluster.state.view.init_node == self._cluster.node
-        pause_s = WEIGH_S * (SLOWER if REST and not is_director else 1)
+        is_calm = REST or self._cluster.size > FEW
+        pause_s = WEIGH_S * (SLOWER if is_calm and not is_director else 1)
         await self._cluster.changes.wait_within(pause_s, is_news)
 
     async def _take_role(self, state: State) -> None:
@@ -439,7 +442,9 @@ class ClusterAddress:
 
     def _balance(self, state: State) -> None:
         """Have the kernel's table be as programs listen now."""
-        loads, living = self._list_loads(), frozenset(state.view.alive)
+        # Each node of a large cluster would otherwise follow the loads of all.
+        weighs = self._cluster.size <= FEW or state.view.init_node == self._cluster.node
+        loads, living = self._list_loads() if weighs else {}, frozenset(state.view.alive)
         for address, servers in state.addresses.find_all(self._initial).items():
             if address not in self._served:
                 continue

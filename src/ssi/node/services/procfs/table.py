@@ -10,6 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection
 
 from ssi.common.errors import SsiError
+from ssi.common.nodes import find_slack
 from ssi.node.base.processes import HZ
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
@@ -125,11 +126,12 @@ class Table:
         """Ask one node; return the PIDs of the changed processes."""
         known = self._known.get(node, _Known())
         request = ListRows(known.life, known.number, missed)
+        silent_s = SILENT_S * find_slack(len(self.others))
         try:
-            async with asyncio.timeout(SILENT_S):
+            async with asyncio.timeout(silent_s):
                 parts, report = await self._ics.collect(node, request, Rows)
         except (SsiError, TimeoutError) as error:
-            reason = str(error) or f"no answer within {SILENT_S:.0f} s"
+            reason = str(error) or f"no answer within {silent_s:.0f} s"
             logger.warning("node%d does not report its processes: %s", node, reason)
             return ()
         new = {row.pid: row for part in [*parts, report] for row in part.rows}
