@@ -85,6 +85,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
     number = str(cluster.number)
     start_s = time_verb(cluster, "start", str(count), "-c", number, "--fresh", *NO_WINDOWS)
     began = time.monotonic() - start_s
+    say(f"{count} nodes are up after {start_s:.1f} s")
     wait_until(lambda: have_services(cluster, count), "all services run", timeout_s=SERVICES_S)
     figures = {
         ("start, per node", "s"): start_s / count,
