@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ssi.common import wire
-from ssi.common.errors import SsiError, UsageError
+from ssi.common.errors import UsageError
 from ssi.common.samples import EVERY_S, Process, Usage
 from ssi.common.wire import Message, Record
 from ssi.node.base.smallfiles import read_record
@@ -21,12 +21,10 @@ from ssi.node.cluster.ics.ics import Call, Ics, Request
 from ssi.node.cluster.state.timeline import RecordMove, Timeline
 from ssi.node.cluster.state.view import View
 from ssi.node.migration.space import ProcessSpace
+from ssi.node.services.feed.latest import NO_ANSWER, Answer, Latest
 from ssi.node.services.feed.sampler import Sampler
 from ssi.node.userland import local
 from ssi.node.userland.local import LocalServer, Output
-
-SILENT_S = 2.0
-"""A sample goes without a node that takes longer to answer."""
 
 AT_ONCE = 30
 """Processes in one message between nodes."""
@@ -41,6 +39,18 @@ class Figures(Record):
 
 class TakeSample(Request[Figures], kind="sample"):
     """Return the receiver's figures; further processes come as parts."""
+
+
+def _render_sample(view: View, answers: Mapping[int, Answer]) -> Message:
+    """Return a Sample; only the monitor checks the nodes' figures."""
+    return {
+        "view": view.number, "init_node": view.init_node or 0,
+        "nodes": [
+            {"node": node, "state": view.state_of(node), "usage": answers.get(node, NO_ANSWER)[0]}
+            for node in sorted(view.nodes)
+        ],
+        "processes": [process for _, processes in answers.values() for process in processes],
+    }  # fmt: skip
 
 
 class Feed:
@@ -70,7 +80,7 @@ class Feed:
         """Write a line after each event, and each EVERY_S, until the reader goes."""
         if request.argv[1:] not in {("events",), ("samples",)}:
             raise UsageError("api-feed events|samples")
-        seen = 0
+        seen, latest = 0, Latest(self._ask)
         self._readers.add(request.pid)
         try:
             while True:
@@ -79,36 +89,22 @@ class Feed:
                 seen = events[-1].number if events else seen
                 line: Message = {"life": state.view.life, "events": events}
                 if request.argv[1] == "samples":
-                    line["sample"] = await self._collect(state.view)
+                    changed = {node for one in events for node in (one.node, one.former)}
+                    answers = await latest.collect(state.view.alive, changed)
+                    line["sample"] = _render_sample(state.view, answers)
                 await output.write(wire.encode(line))
                 await self._wait_news(state.timeline)
         finally:
+            latest.close()
             self._readers.discard(request.pid)
 
     async def _wait_news(self, known: Timeline) -> None:
         cluster = self._cluster
         await cluster.changes.wait_within(EVERY_S, lambda: cluster.state.timeline is not known)
 
-    async def _collect(self, view: View) -> Message:
-        """Return a Sample; only the monitor checks the nodes' figures."""
-        nodes = sorted(view.nodes)
-        answers = await asyncio.gather(*map(self._ask, nodes))
-        return {
-            "view": view.number, "init_node": view.init_node or 0,
-            "nodes": [
-                {"node": node, "state": view.state_of(node), "usage": usage}
-                for node, (usage, _) in zip(nodes, answers, strict=True)
-            ],
-            "processes": [process for _, processes in answers for process in processes],
-        }  # fmt: skip
-
-    async def _ask(self, node: int) -> tuple[object, list[object]]:
-        try:
-            async with asyncio.timeout(SILENT_S):
-                parts, answer = await self._ics.collect(node, TakeSample(), Figures)
-            return answer.usage, [one for part in [*parts, answer] for one in part.processes]
-        except (SsiError, TimeoutError):
-            return None, []  # monitors show the node as down, or as silent
+    async def _ask(self, node: int) -> Answer:
+        parts, answer = await self._ics.collect(node, TakeSample(), Figures)
+        return answer.usage, [one for part in [*parts, answer] for one in part.processes]
 
     async def _answer_sample(self, _: TakeSample, call: Call) -> Figures:
         # One thread at most, however long the root stands still.
