@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 
 from soak.admission import DEATHS, is_hit
-from soak.history import Fault, Sample, clock
+from soak.history import NODES, Fault, Sample, clock
 
 WARM_UP_KB = 15_000
 """The most that a daemon may gain by loading modules and filling caches."""
@@ -15,8 +15,8 @@ TREND_S = 60 * 60
 """From this age on, the second half of a daemon's life is judged: the first half fills caches."""
 TREND_KB = 300
 """A leak raises the lowest size by more than this from each sixth of a life to the next."""
-SPARE_DESCRIPTORS = 20
-"""Connections to other nodes, and devices, which a daemon opens at their first use and keeps."""
+SPARE_DESCRIPTORS = 16 + 2 * (len(NODES) - 1)
+"""Devices, and two connections with each node: a daemon keeps them after their first use."""
 
 
 def split_lives(samples: Iterable[Sample], faults: Sequence[Fault]) -> list[list[Sample]]:
