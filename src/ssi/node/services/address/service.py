@@ -312,7 +312,8 @@ class ClusterAddress:
                         self._balance(state)
                     living = state.view.alive
                     # A target may have reported its ports; other nodes' reports need no poll.
-                    if self._cluster.size <= FEW or before != {*self._served} or moving.list_all():
+                    is_news = before != {*self._served} or any(moving.list_all())
+                    if is_news or self._cluster.size <= FEW:
                         self._poll_now.set()
             except (OSError, SsiError) as error:
                 logger.error("the cluster's addresses: %s", error)
