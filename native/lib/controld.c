@@ -58,6 +58,8 @@ static int64_t greeting_due_ms, start_due_ms;
 static bool is_dispatching, has_loop, awaits_joiners;
 
 void __syslog_chk(int priority, int flag, const char *format, ...);
+/* By another name, because glibc declares that poll() only writes its array. */
+int wait_for_events(struct pollfd *fds, nfds_t count, int timeout_ms) __asm__("poll");
 int cpg_fd_get(uint64_t group, int *fd);
 int cpg_dispatch(uint64_t group, int how);
 int cpg_mcast_joined(uint64_t group, int order, const struct iovec *parts, unsigned int count);
@@ -282,7 +284,7 @@ static int shorten(int timeout_ms, const struct held *held, int64_t due_ms)
 }
 
 /* Only dlm_controld's main loop polls more than two descriptors; before it, the daemon waits for greetings. */
-int poll(struct pollfd *fds, nfds_t count, int timeout_ms)
+int wait_for_events(struct pollfd *fds, nfds_t count, int timeout_ms)
 {
 	has_loop = has_loop || count > 2;
 	if (count > 2 || (!has_loop && !is_dispatching && count == 1 && timeout_ms < 0 && is_daemons(fds->fd))) {

@@ -23,7 +23,7 @@ logger = logging.getLogger(__name__)
 AGAIN_S = 0.2
 """corosync drops a leave that comes at a bad moment."""
 FRESH_S = 0.2
-"""One sample of a node serves the reports of all witnesses, and must outlast the sampling of all."""
+"""One sample of a node serves the reports of all witnesses, and must outlast a round."""
 
 
 class Detection:
