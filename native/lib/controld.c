@@ -290,7 +290,8 @@ int wait_for_events(struct pollfd *fds, nfds_t count, int timeout_ms)
 	if (count > 2 || (!has_loop && !is_dispatching && count == 1 && timeout_ms < 0 && is_daemons(fds->fd))) {
 		if (greeting.length && greeting_due_ms <= now_ms() && peek_time(greeting.group) == NEVER)
 			greet();
-		if (start.length && (start_due_ms <= now_ms() || (!awaits_joiners && peek_time(start.group) == NEVER))) {
+		if (start.length &&
+		    (start_due_ms <= now_ms() || (!awaits_joiners && peek_time(start.group) == NEVER))) {
 			greet();
 			release(&start);
 		}
