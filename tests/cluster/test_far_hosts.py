@@ -36,6 +36,16 @@ print(flush=True)
 while True:
     os.pwrite(fd, block, 0)
 """
+INSERT = """
+import sqlite3
+with sqlite3.connect("/root/rows.db", timeout=200, isolation_level=None) as rows:
+    rows.execute("create table if not exists rows (number)")
+    for _ in range(20):
+        rows.execute("insert into rows select count(*) from rows")
+    print(*rows.execute("select count(distinct number) from rows").fetchone())
+    print(*rows.execute("pragma integrity_check").fetchone())
+"""
+SLEEPER = "sleep 99 & until grep -q '(sleep) S' /proc/$!/stat; do :; done"
 CLAIM = "dd if=/dev/zero of=/root/block bs=4k count=1 conv=notrunc,fsync"
 READ = "dd if=/root/block bs=4k iflag=direct"
 
@@ -107,9 +117,14 @@ class TestFiveNodesOnThreeHosts:
         cluster.run(3, "sh", "-c", "cat >/root/data", given=data)
         sums = cluster.run(5, "onall", "sha256sum", "/root/data")
         assert sums == f"node1-5:\n{hashlib.sha256(data).hexdigest()}  /root/data\n"
-        script = "sleep 99 & sleep 1; migrate 5 $! && where_pid $!; kill $!"
+        script = f"{SLEEPER}; migrate 5 $! && where_pid $!; kill $!"
         assert cluster.run(3, "sh", "-c", script) == "5\n"
         assert "/dev/ubdb" in cluster.run(5, "cat", "/proc/swaps")
+
+    def test_sqlite_keeps_the_rows_of_three_hosts(self, cluster):
+        writers = [cluster.start_python(node, INSERT) for node in (1, 3, 5)]
+        assert [writer.stdout.read().split()[1:] for writer in writers] == 3 * [[b"ok"]]
+        assert cluster.python(4, INSERT).split() == ["80", "ok"]
 
     def test_a_far_console_takes_a_login(self, person, cluster):
         argv = [*person.prefix, "ssi", "console", "-c", str(cluster.number), "5"]
@@ -218,9 +233,24 @@ def test_a_plain_cluster_grows_onto_a_host_whose_agent_ends_with_the_supervisor(
 def test_a_process_does_not_move_to_a_lesser_cpu(ssi, hosts):
     hosts[0].run("sed 's/ popcnt//' /proc/cpuinfo >/tmp/cpu; mount --bind /tmp/cpu /proc/cpuinfo")
     with started(ssi, 2, "--hosts", "a") as cluster:
-        done = cluster.try_run(1, "sh", "-c", "sleep 99 & sleep 1; migrate 2 $!; kill $!")
+        done = cluster.try_run(1, "sh", "-c", f"{SLEEPER}; migrate 2 $!; kill $!")
         assert done.status == 0
         assert "the CPU of node2 lacks features that node1 has: popcnt" in done.err
+
+
+@pytest.mark.slow
+def test_a_login_by_ssh_agent_and_a_jump_host(ssi, person, hosts):
+    hosts[0].run("ip link set lo up")
+    keys, agent = person.home / ".ssh", person.home / "agent"
+    jump = f"IdentityAgent {agent}\nHost behind\n    HostName ::1\n    ProxyJump a\n"
+    (keys / "config").write_text(jump + (keys / "config").read_text())
+    script = f"ssh-add {keys}/key && rm {keys}/key && echo && cat"
+    argv = [*person.prefix, "ssh-agent", "-a", agent, "sh", "-c", f"{script}; ssh-agent -k"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout.readline() == b"\n"
+        with started(ssi, 2, "--hosts", "behind") as cluster:
+            assert list_hosts(cluster)[2] == "behind"
+            assert cluster.run(2, "onnode", "1", "hostname") == "node1\n"
 
 
 @pytest.mark.slow
