@@ -59,7 +59,7 @@ def away():
 
 @pytest.fixture
 def loads(away):
-    view = SimpleNamespace(members={1, 2})
+    view = SimpleNamespace(events=(), members={1, 2})
     cluster = SimpleNamespace(node=1, state=SimpleNamespace(view=view))
     return Loads(cluster, SimpleNamespace(serve=lambda *_: None), away.__contains__)
 
