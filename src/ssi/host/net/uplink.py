@@ -126,14 +126,11 @@ async def uplinked(
 async def uplinked_on_demand(switch: Switch, uplink: Uplink) -> AsyncIterator[None]:
     """As `uplinked`, but passt starts at the first frame. A failure is logged."""
     ours, theirs = socket.socketpair()
+    loop, is_wanted = asyncio.get_running_loop(), asyncio.Event()
 
     async def run(log: IO[bytes]) -> None:
-        loop, is_wanted = asyncio.get_running_loop(), asyncio.Event()
-        loop.add_reader(theirs, is_wanted.set)
-        try:
-            await is_wanted.wait()
-        finally:
-            loop.remove_reader(theirs)
+        await is_wanted.wait()
+        loop.remove_reader(theirs)
         try:
             with theirs:
                 process = await _start(uplink, theirs, (), log)
@@ -149,13 +146,14 @@ async def uplinked_on_demand(switch: Switch, uplink: Uplink) -> AsyncIterator[No
 
     with theirs, tempfile.TemporaryFile() as log:
         await switch.attach_stream(uplink.port, ours)
+        loop.add_reader(theirs, is_wanted.set)
         running = asyncio.create_task(run(log))
         try:
             yield
         finally:
             # The stream's end must not start a passt.
             if theirs.fileno() >= 0:
-                asyncio.get_running_loop().remove_reader(theirs)
+                loop.remove_reader(theirs)
             with contextlib.suppress(SwitchLost):
                 await switch.detach_stream(uplink.port)
             running.cancel()
