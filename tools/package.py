@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Make the wheel and the Debian package from the built images: `package.py DIRECTORY`."""
+"""Make the wheel and the Debian package from the built images: `package.py DIRECTORY`.
+
+With --no-symbols behind the directory, both lack the kernel's debug information.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +20,7 @@ from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import TOP
+from ssi.host.uml.backtrace import name_symbols
 
 PIP = (sys.executable, "-P", "-m", "pip", "--disable-pip-version-check", "--quiet")
 PROJECT = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
@@ -42,7 +46,8 @@ Maintainer: The SSI developers <root@localhost>
 Section: admin
 Priority: optional
 Depends: libc6 (>= {libc}), python3 (>= 3.11), python3-zstandard, {needed}
-Recommends: passt, tmux
+Recommends: e2fsprogs, passt, tmux
+Suggests: binutils, gdb
 Description: {description}
  Several User-Mode Linux kernels behave as one machine, without root or KVM.
 """
@@ -55,7 +60,15 @@ def write(path: Path, text: str) -> None:
     path.chmod(0o755 if text.startswith("#!") else 0o644)
 
 
-def make_wheel(work: Path) -> Path:
+def pack_symbols(kernel: Path, shipped: Path) -> None:
+    """Add the kernel's debug information, at about a third of its size."""
+    copy = shutil.copy(name_symbols(kernel), shipped)
+    if shutil.which("dwz"):
+        subprocess.run(["dwz", "-l", "none", "-L", "none", copy], check=True)
+    subprocess.run(["objcopy", "--compress-debug-sections", copy], check=True)
+
+
+def make_wheel(work: Path, *, symbols: bool) -> Path:
     """Return the wheel, which has all files that need a compiler."""
     shipped, built = work / "shipped", find_artifacts()
     shipped.mkdir()
@@ -63,6 +76,8 @@ def make_wheel(work: Path) -> Path:
         if not path:
             sys.exit("the images are missing: run `ssi build all`")
         shutil.copy(path, shipped)
+    if symbols and built.kernel:
+        pack_symbols(built.kernel, shipped)
     shutil.copy(native.program("switch"), shipped / "switch")
     environment = {**os.environ, "SSI_SHIPPED": str(shipped)}
     subprocess.run([*PIP, "wheel", "--no-deps", "-w", work, TOP], env=environment, check=True)
@@ -101,15 +116,15 @@ def make_deb(wheel: Path, tree: Path, target: Path) -> None:
     subprocess.run(["dpkg-deb", "--root-owner-group", "-z1", "--build", tree, target], check=True)
 
 
-def main(target: Path) -> None:
+def main(target: Path, *, symbols: bool) -> None:
     """Make both packages."""
     os.umask(0o022)
     target.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as directory:
-        wheel = make_wheel(Path(directory))
+        wheel = make_wheel(Path(directory), symbols=symbols)
         print(shutil.copy(wheel, target))
         make_deb(wheel, Path(directory) / "tree", target)
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), symbols="--no-symbols" not in sys.argv)

@@ -79,7 +79,7 @@ def base_artifact():
 
 def small_kernel_artifact():
     """Debian's configuration would take hours."""
-    fragments = [one for one in kconfig.list_fragments() if one.stem != "uml"]
+    fragments = [one for one in kconfig.list_fragments() if one.stem not in {"uml", "testbed"}]
     fragments.append(Path(__file__).with_name("qemu.config"))
     return machine_kernel_artifact(None, "".join(one.read_text() for one in fragments))
 
@@ -150,7 +150,15 @@ def make_disk(kind="ssi"):
     def make(work, _):
         tree = unpack(base.path, work / "tree")
         [version] = (path.name for path in tree.glob("usr/lib/modules/*"))
-        run("env", f"PYTHONPATH={TOP}/src", sys.executable, "-P", TOP / "tools/package.py", work)
+        run(
+            "env",
+            f"PYTHONPATH={TOP}/src",
+            sys.executable,
+            "-P",
+            TOP / "tools/package.py",
+            work,
+            "--no-symbols",
+        )
         if kind == "san":
             inside(tree, f"apt-get update; DEBIAN_FRONTEND=noninteractive apt-get install -y {SAN}")
             inside(tree, "apt-get distclean")

@@ -18,7 +18,9 @@ from ssi.host.build.overlay import COMMON_TREE, OURS, list_software
 from ssi.host.build.plan import Artifact, ensure, explain_stale, remove
 from ssi.host.build.root import root_artifact, software_artifact
 from ssi.host.build.userland import find_mode, userland_artifact
+from ssi.host.disk import copy_disk
 from ssi.host.paths import SHIPPED, TOP, cache_dir
+from ssi.host.uml.backtrace import name_symbols
 
 MADE = {
     "kernel": ("kernel",), "ramdisk": ("ramdisk",), "root": ("userland", "root"),
@@ -67,6 +69,11 @@ def _shipped_artifact(name: str, file: str) -> Artifact:
     source = SHIPPED / Path(file).name
 
     def build(work: Path, _: Report) -> Path:
+        symbols = name_symbols(cache_dir() / "images" / file)
+        remove(symbols)
+        if name_symbols(source).exists():
+            symbols.parent.mkdir(parents=True, exist_ok=True)
+            copy_disk(name_symbols(source), symbols)
         return Path(shutil.copy(source, work))
 
     return Artifact(name, file, {"the package's file": digest_file(source)}, build)

@@ -12,13 +12,17 @@ from ssi.host.build import kconfig
 from ssi.host.build.command import Command, find_tool, require_tools, run
 from ssi.host.build.digest import digest_files
 from ssi.host.build.options import BuildOptions, Report
-from ssi.host.build.plan import Artifact
+from ssi.host.build.plan import Artifact, locked
 from ssi.host.build.source import prepare_tree, read_kernel_version, source_inputs
-from ssi.host.paths import TOP
+from ssi.host.disk import copy_disk
+from ssi.host.paths import TOP, cache_dir
+from ssi.host.uml.backtrace import name_symbols
 
 TOOLS = ("make", "gcc", "ld", "ar", "strip", "flex", "bison", "bc", "perl", "patch")
 
-OBJECTS = 930
+FILE = "kernel/linux"
+
+OBJECTS = 1200
 """The number of objects in a whole build, until a build has counted them."""
 
 TIMESTAMP = "Thu Jan  1 00:00:00 UTC 1970"
@@ -94,6 +98,20 @@ def _strip(linux: Path, target: Path) -> Path:
     return target
 
 
+def _keep_symbols(linux: Path, target: Path) -> None:
+    """Keep the unstripped kernel apart: far hosts get a copy of the small one."""
+    target.parent.mkdir(parents=True, exist_ok=True)
+    copy_disk(linux, target)
+
+
+def fetch_sources(report: Report) -> Path:
+    """Return the patched sources without a build, for the debugger of a package's kernel."""
+    work = cache_dir() / "sources"
+    with locked("sources", report):
+        work.mkdir(parents=True, exist_ok=True)
+        return prepare_tree(work, None, report)
+
+
 def kernel_artifact(options: BuildOptions) -> Artifact:
     """Return the kernel's artifact for `options`."""
 
@@ -104,6 +122,7 @@ def kernel_artifact(options: BuildOptions) -> Artifact:
         _configure(tree)
         report.step(f"compile Linux {read_kernel_version(tree)}")
         _compile(tree, work, report)
+        _keep_symbols(tree / "linux", name_symbols(cache_dir() / "images" / FILE))
         return _strip(tree / "linux", work / "linux")
 
     own = Path(__file__).parent
@@ -113,7 +132,7 @@ def kernel_artifact(options: BuildOptions) -> Artifact:
         **digest_files([own / "kernel.py", own / "kconfig.py", own / "source.py"], TOP),
         "compiler": _read_compiler(),
     }
-    return Artifact("kernel", "kernel/linux", inputs, build)
+    return Artifact("kernel", FILE, inputs, build)
 
 
 def _read_compiler() -> str:

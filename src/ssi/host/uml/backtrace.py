@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The backtrace of a kernel's panic, with the files and lines of the source."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import re
+import subprocess
+from pathlib import Path
+
+logger = logging.getLogger(__name__)
+
+_FRAME = re.compile(r"\[<([0-9a-f]+)>\] ([\w.]+\+0x[0-9a-f]+)/")
+"""A frame with a question mark is only a stale address on the stack."""
+
+
+def name_symbols(kernel: Path) -> Path:
+    """Return where our build keeps a kernel's debug information."""
+    return kernel.with_name(f"{kernel.name}.debug")
+
+
+def symbols_of(kernel: Path) -> Path:
+    """Return the file with a kernel's debug information: that of our build, else the kernel."""
+    beside = name_symbols(kernel)
+    return beside if beside.exists() else kernel
+
+
+def render_backtrace(console: str, kernel: Path) -> list[str]:
+    """Return the frames of the last panic on a console; with lines, if addr2line finds them."""
+    message, _, trace = console.rpartition("Kernel panic")[2].partition("Call Trace:")
+    frames = _FRAME.findall(trace.partition("Call Trace:")[0])
+    # A return address may belong to the line after the call.
+    calls = (f"{int(address, 16) - 1:x}" for address, _ in frames)
+    addresses = "\n".join([*re.findall(", ip 0x([0-9a-f]+)", message), *calls, ""])
+    with contextlib.suppress(OSError, subprocess.SubprocessError):
+        found = subprocess.run(
+            ["addr2line", "-fipe", symbols_of(kernel)], input=addresses, text=True,
+            capture_output=True, check=True, timeout=30,
+        ).stdout  # fmt: skip
+        if ".c:" in found:
+            return re.sub(r"\S*/tree/(\./)?| \(discriminator \d+\)", "", found).splitlines()
+    return [name for _, name in frames]
+
+
+async def log_backtrace(node: int, console: str, kernel: Path) -> None:
+    """Keep a panic's backtrace in the supervisor's log; the next boot has a new console log."""
+    for line in await asyncio.to_thread(render_backtrace, console, kernel):
+        logger.info("node%d's panic: %s", node, line)
