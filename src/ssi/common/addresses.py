@@ -28,6 +28,9 @@ CLUSTER_GATEWAY6 = "fe80::253"
 CLUSTER_GATEWAY_MAC = "02:00:00:00:00:fd"
 """The gateway for packets from a cluster address."""
 
+TEST_INTERFACE, TEST_VLAN, TEST_MTU = "test0", 60, 1500
+"""The test network of virtual nodes, which the cluster itself does not use."""
+
 LOOPBACKS = "127.0.0.1", "::1"
 
 NAME_SERVER = GATEWAY
@@ -74,6 +77,11 @@ def parse_cluster_address(text: str) -> str:
 def node_address(node: int, *, ipv6: bool = False) -> str:
     """Return the address of `node`."""
     return f"{NETWORK6}{node}" if ipv6 else f"192.168.50.{node}"
+
+
+def address_for_tests(node: int) -> str:
+    """Return the address of `node` on the test network."""
+    return f"192.168.{TEST_VLAN}.{node}"
 
 
 def loopback_alias(node: int, *, ipv6: bool = False) -> str:

@@ -132,6 +132,14 @@ class StreamMark(Tagged, kind="streams"):
     mark: str
 
 
+class Reply(Tagged, kind="reply"):
+    """The result of the host's order with this serial number, or the reason for its failure."""
+
+    serial: int
+    text: str = ""
+    failed: bool = False
+
+
 # -- from the host -------------------------------------------------------------------------------
 
 
@@ -208,6 +216,34 @@ class ConsoleSize(Tagged, kind="size"):
 
 class ResetStreams(Tagged, kind="streams-again"):
     """The node is to hang up all commands, and to restart the stream line."""
+
+
+class NodeFaults(Record):
+    """The faults that a tester has given one node; without arguments: none."""
+
+    paused: bool = False
+    skew_s: float = 0.0
+    disk_fails: bool = False
+    disk_delay_ms: Annotated[int, range(60_001)] = 0
+
+
+class Inject(Tagged, kind="inject"):
+    """The node is to have these faults and no others, and to reply."""
+
+    serial: int
+    faults: NodeFaults
+
+
+class ListTasks(Tagged, kind="tasks"):
+    """The node is to reply with the stacks of ssid's tasks and threads."""
+
+    serial: int
+
+
+class Resumed(Tagged, kind="resumed"):
+    """All clocks of the cluster have stood still for so long; the date is to catch up."""
+
+    paused_s: float
 
 
 # -- the fence line ------------------------------------------------------------------------------

@@ -40,6 +40,10 @@ class Settings:
     interface: str = "vec0"
     address: str = CLUSTER_ADDRESS
     """The cluster addresses, separated by commas."""
+    data: str = ""
+    """The node's data disk."""
+    volumes: str = ""
+    """The host's directories, separated by commas: ro or rw, and the mount point in hex."""
 
     @property
     def is_virtual(self) -> bool:

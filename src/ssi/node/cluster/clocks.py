@@ -53,11 +53,16 @@ def correction(samples: list[Sample]) -> float:
     return best.ahead_s if abs(best.ahead_s) > max(best.doubt_s, CALM_S) else 0.0
 
 
+def step_clock(by_s: float) -> None:
+    """Move this kernel's date by `by_s` seconds at once."""
+    time.clock_settime(time.CLOCK_REALTIME, time.time() + by_s)
+
+
 def correct_clock(by_s: float) -> None:
     """Move this kernel's clock by `by_s` seconds: slowly if the correction is small."""
     if abs(by_s) > STEP_S:
         logger.warning("the clock is set by %+.3f s", by_s)
-        time.clock_settime(time.CLOCK_REALTIME, time.time() + by_s)
+        step_clock(by_s)
         return
     timeval = (ctypes.c_long * 2)(0, round(by_s * 1e6))  # seconds, microseconds
     if LIBC.adjtime(timeval, None):
@@ -74,13 +79,18 @@ class Clocks:
     def __init__(self, cluster: Cluster, ics: Ics, *, is_virtual: bool) -> None:
         self._is_virtual = is_virtual
         """A virtual node boots with its host's time, and so can wait for a correction."""
+        self.skew_s = 0.0
+        """How far a tester wants this node's date to be ahead of the cluster's."""
         self._followed = 0
         self._cluster = cluster
         self._ics = ics
         ics.serve(GetTime.answered_by(self._answer))
 
     async def _answer(self, _: GetTime, __: Call) -> float:
-        return time.time()
+        return self._read()
+
+    def _read(self) -> float:
+        return time.time() - self.skew_s
 
     async def run(self) -> None:
         """Correct the clock from time to time, and when there is another init node."""
@@ -119,6 +129,6 @@ class Clocks:
             correct_clock(by_s)
 
     async def _sample(self, leader: int) -> Sample:
-        before = time.time()
+        before = self._read()
         theirs = await self._ics.ask(leader, GetTime(), timeout_s=TIMEOUT_S)
-        return take_sample(before, theirs, time.time())
+        return take_sample(before, theirs, self._read())

@@ -31,6 +31,7 @@ from ssi.node.cluster import corosync, dlm
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.members import Members
 from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
+from ssi.node.services.testbed.equipment import equip
 from ssi.node.userland import root
 from ssi.node.userland.journals import add_journals
 from ssi.node.userland.launcher import check_program
@@ -165,6 +166,7 @@ class Boot:
         claim_identifiers(self._cluster)
         state = await self._cluster.wait_known()
         await root.enter_userland(self._settings.node, state.view.life)
+        await equip(self._settings)
         # The root may stand still when this daemon is restarted.
         await by_own_thread(check_program)
         kernellog.quiet_console()

@@ -36,6 +36,7 @@ from ssi.node.services.leveller.service import Leveller
 from ssi.node.services.mirror.served import ServedDisk, SharedDisk
 from ssi.node.services.procfs.control import Control
 from ssi.node.services.procfs.service import Proc
+from ssi.node.services.testbed.service import TestBed
 from ssi.node.userland.command import forget_orphans
 from ssi.node.userland.commands import Commands
 from ssi.node.userland.launcher import Launcher
@@ -118,6 +119,7 @@ async def run(  # noqa: PLR0915 - only wiring
             local, partial(Invocation, settings, cluster, ics, space, leveller, supervisor)
         )
         clocks = Clocks(cluster, ics, is_virtual=settings.is_virtual)
+        TestBed(settings.data, host, cluster, clocks)
         Feed(settings.interface, cluster, ics, space, local)
 
         async def open_node() -> None:

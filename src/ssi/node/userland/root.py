@@ -20,6 +20,9 @@ SYSROOT = Path("/sysroot")
 USERLAND = Path("/run/userland.ns")
 """The userland's mount namespace, kept alive by a bind mount of its file."""
 
+DATA = Path("/data")
+"""In the userland: where a virtual node mounts its own data disk."""
+
 GFS2 = Path("/sys/fs/gfs2")
 
 MS_RDONLY, MS_REMOUNT, MS_NOATIME = 1, 32, 1024
@@ -53,7 +56,7 @@ def is_mounted(path: Path = SYSROOT) -> bool:
     return any(line.split()[1] == os.fspath(path) for line in lines)
 
 
-def _call_mount(source: str, path: Path, kind: str, flags: int, options: str) -> int:
+def call_mount(source: str, path: Path, kind: str, flags: int, options: str) -> int:
     """Call mount(2); return its errno, or 0."""
     failed = LIBC.mount(source.encode(), os.fsencode(path), kind.encode(), flags, options.encode())
     return ctypes.get_errno() if failed else 0
@@ -66,7 +69,7 @@ def mount_once(kind: str, directory: Path, options: str = "") -> None:
     """
     if not is_mounted(directory):
         directory.mkdir(mode=0o700, exist_ok=True)
-        if number := _call_mount(directory.name, directory, kind, 0, options):
+        if number := call_mount(directory.name, directory, kind, 0, options):
             raise OSError(number, os.strerror(number), os.fspath(directory))
 
 
@@ -114,7 +117,7 @@ def _mount(device: str) -> None:
     number = errno.EINTR
     # A signal to ssid interrupts the wait for other nodes' locks.
     while number == errno.EINTR:
-        number = _call_mount(device, SYSROOT, "gfs2", MS_NOATIME, "acl")
+        number = call_mount(device, SYSROOT, "gfs2", MS_NOATIME, "acl")
     if not number:
         return
     kind = NoJournal if number == errno.EUSERS else SsiError
@@ -183,7 +186,7 @@ async def _leave_userland() -> None:
 def _remount_read_only() -> int:
     # Only a writer can free a removed file that is still cached.
     (VM / "drop_caches").write_text("2\n")
-    return _call_mount("", SYSROOT, "gfs2", MS_REMOUNT | MS_RDONLY, "")
+    return call_mount("", SYSROOT, "gfs2", MS_REMOUNT | MS_RDONLY, "")
 
 
 async def make_read_only() -> None:

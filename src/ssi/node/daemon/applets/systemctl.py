@@ -252,9 +252,12 @@ async def _is_in_state(call: Invocation) -> int:
 
 
 async def _is_running(call: Invocation) -> int:
+    if call.options.wait:
+        await call.cluster.changes.wait_for(lambda: not plan.is_booting(call.cluster.state))
     state = call.cluster.state
     has_failed = any(one.state is Active.FAILED for one in state.services.list_reports(state.view))
-    word = "stopping" if state.init.is_going_down else "degraded" if has_failed else "running"
+    word = "starting" if plan.is_booting(state) else "degraded" if has_failed else "running"
+    word = "stopping" if state.init.is_going_down else word
     await call.output.write(f"{word}\n" * (not call.options.quiet))
     return int(word != "running")
 

@@ -53,7 +53,7 @@ from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.location import Locator
 from ssi.node.process.pins import BY_ONNODE, find_pin
 from ssi.node.process.signals import may_send
-from ssi.node.userland.root import SYSROOT, USERLAND
+from ssi.node.userland.root import DATA, SYSROOT, USERLAND
 
 STILL_S = 5
 """An inspection that has used no CPU time for so long waits for the root."""
@@ -269,7 +269,9 @@ def _root_of(pid: int) -> str:
 def _find_directory(pid: int) -> Iterator[str]:
     directory = Path(f"/proc/{pid}/cwd")
     status = directory.stat()
-    if not _moves_along(directory, status) and not os.path.ismount(f"{directory}/."):
+    if _moves_along(directory, status):
+        return
+    if directory.readlink() == DATA or not os.path.ismount(f"{directory}/."):
         yield f"its working directory is {_describe_own(directory, status)}"
 
 
@@ -315,6 +317,7 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
     if join_masks(fields, "SigPnd", "ShdPnd") >> (signal.SIGTRAP - 1) & 1:
         yield "the process has a pending SIGTRAP"
     yield from semaphores.find_obstacles(pid)
+    yield from _find_pause(pid)
     # A kernel without our patch does not tell (image/kernel/patches/proc-tracing.patch).
     if fields.get("Tracing") != ["0"]:
         for traced in _find_traced(pid):
@@ -324,6 +327,11 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
     with Path(f"/proc/{pid}/exe").open("rb") as program:
         if program.read(len(_ELF_32)) == _ELF_32:
             yield "the process is a 32-bit program"
+
+
+def _find_pause(pid: int) -> Iterator[str]:
+    if "0::/paused\n" in read_record(f"/proc/{pid}/cgroup"):
+        yield "`ssi fault pause` has frozen the process"
 
 
 def _find_traced(pid: int) -> Iterator[int]:

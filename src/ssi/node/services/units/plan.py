@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.inittab import Entry, list_services
 from ssi.node.cluster.state.services import BY_BOOT, Links, Order, Report, Verb
 from ssi.node.cluster.state.state import State
@@ -20,6 +21,11 @@ STOP = Order(Verb.STOP)
 _NO_LINE = Entry("", "", "service", "init", "")
 _EARLY = Entry("", "", "service", "all", "")
 _NO_LINKS = Links()
+
+
+def lineage_of(unit: str) -> int:
+    """Return the number of the lineage of a unit's processes."""
+    return number_lineage("unit", unit)
 
 
 def _find_line(state: State, unit: str) -> Entry:
@@ -88,6 +94,15 @@ def is_starting(state: State, unit: str, node: int) -> bool:
     order, report = find_order(state, unit, node), find_report(state, unit, node)
     is_done = report and report.wanted and report.serial == order.serial and not report.pending
     return order.verb is not Verb.STOP and not is_done
+
+
+def is_booting(state: State) -> bool:
+    """Return whether a member has yet to start an enabled unit, or to run an entry of the boot."""
+    units = state.services.enabled.keys() - state.services.orders.keys()
+    return not state.init.level or any(
+        not is_ready(state, node) or any(is_starting(state, unit, node) for unit in units)
+        for node in state.view.members
+    )
 
 
 def _precedes(state: State, first: str, second: str) -> bool:

@@ -13,7 +13,7 @@ from typing import Any, Concatenate, ParamSpec
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.wire import Record
-from ssi.node.base.marks import Mark, number_lineage
+from ssi.node.base.marks import Mark
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Report
@@ -58,7 +58,7 @@ class Standing:
     ) -> None:
         self.run = run
         self.name = run.unit.name
-        self.lineage = number_lineage("unit", self.name)
+        self.lineage = plan.lineage_of(self.name)
         self._cluster = cluster
         self._changes = changes
         self._list_sockets = list_sockets

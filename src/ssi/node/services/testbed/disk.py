@@ -1,0 +1,45 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The data disk, behind a device of the device mapper whose table makes the faults."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import struct
+from pathlib import Path
+
+from ssi.common.hostmessages import NodeFaults
+from ssi.node.base.smallfiles import closing_fd, read_text
+
+MAPPED = Path("/dev/dm-0")
+"""ssid makes this device before any user can make another."""
+
+# linux/dm-ioctl.h: struct dm_ioctl and struct dm_target_spec
+_HEAD = struct.Struct("=6I4xI16x128s136x")
+_TARGET = struct.Struct("=QQ8x16s88s")
+_IOCTL = 0xC138FD00
+_CREATE, _RESUME, _LOAD = 3, 6, 9
+_SKIP_LOCKFS = 1 << 10
+"""Without this flag a new fault would sync the file system."""
+
+
+def _call(command: int, target: bytes = b"") -> None:
+    size = _HEAD.size + _TARGET.size
+    head = _HEAD.pack(4, 0, 0, size, _HEAD.size, bool(target), _SKIP_LOCKFS, b"data")
+    with closing_fd(os.open("/dev/mapper/control", os.O_RDWR | os.O_CLOEXEC)) as control:
+        fcntl.ioctl(control, _IOCTL | command, (head + target).ljust(size, b"\0"))
+
+
+def map_disk(device: str, faults: NodeFaults) -> None:
+    """Let MAPPED lead to `device`, with `faults`. Blocks, and raises OSError."""
+    if faults.disk_fails:
+        kind, parameters = b"error", ""
+    elif faults.disk_delay_ms:
+        kind, parameters = b"delay", f"{device} 0 {faults.disk_delay_ms}"
+    else:
+        kind, parameters = b"linear", f"{device} 0"
+    if not MAPPED.exists():
+        _call(_CREATE)
+    sectors = int(read_text(f"/sys/block/{Path(device).name}/size"))
+    _call(_LOAD, _TARGET.pack(0, sectors, kind, parameters.encode()))
+    _call(_RESUME)
