@@ -25,6 +25,8 @@
  * packets from these addresses take the cluster's ways out, whichever gateway they are sent to, and no others
  * do. Each address has a way of its own: passt sends to the address that it has seen last.
  *
+ * Frames with a VLAN tag are the test network, which has faults of its own.
+ *
  * The switch never blocks: frames that a receiver does not take wait in the port's bounded queue.
  * The switch drops and counts the excess, and never stops a sender for a slow receiver: one stopped
  * node would cut every other node off from all peers, and the cluster would lose live members.
@@ -62,21 +64,22 @@ enum {
 	CLUSTER_GATEWAY = 0xfd,
 	TCP = 6,
 	UDP = 17,
-	RING_PORT = 905,	/* PORT in common/totem.py; corosync also sends from the port below */
-	RING_MULTICAST = 1,	/* the fourth byte of such a message of corosync */
-	FEW = 8,		/* as in common/nodes.py */
+	RING_PORT = 905,    /* PORT in common/totem.py; corosync also sends from the port below */
+	RING_MULTICAST = 1, /* the fourth byte of such a message of corosync */
+	FEW = 8,	    /* as in common/nodes.py */
 	GATHER_NS = 200 * 1000000,
 	HEADER_BYTES = 14,
 	IP_BYTES = 20,
 	IP6_BYTES = 40,
 	UDP_BYTES = 8,
-	FRAME_BYTES = 65535 + HEADER_BYTES + 4,	/* the largest IP packet, header, VLAN tag */
+	VLAN_BYTES = 4,
+	FRAME_BYTES = 65535 + HEADER_BYTES + VLAN_BYTES, /* the largest IP packet, header, VLAN tag */
 	PREFIX_BYTES = 4,
 	RECEIVER_SHIFT = 24,
 	BATCH = 32,
 	EVENTS = 64,
-	QUEUE_BYTES = 4 << 20,	/* of one port: a TCP window and not much more */
-	FRAME_CHARGE = 1024,	/* for each queued frame: a small frame costs its receiver time too */
+	QUEUE_BYTES = 4 << 20, /* of one port: a TCP window and not much more */
+	FRAME_CHARGE = 1024,   /* for each queued frame: a small frame costs its receiver time too */
 	DELAYED_FRAMES = 1 << 16,
 	DELAYED_BYTES = 64 << 20,
 	PPM = 1000000,
@@ -86,10 +89,12 @@ enum {
 enum request_kind { ATTACH = 1, DETACH, STATS, CLEAR, GROUP, LINK, COMMIT, DIRECT, PUBLISH, SOURCE, SEND, ROUTE };
 enum report_kind { DONE = 1, CLOSED };
 enum port_kind { NODE, UPLINK, CLUSTER, TRUNK, TRUNK_IN, PORT_KINDS };
+enum network { INTERCONNECT, TEST_NETWORK, NETWORKS };
 enum { TAG_CONTROL = 0xffff, TAG_TIMER = 0xfffe };
 
 /*
- * LINK with node and peer 0 means every pair. CLEAR, GROUP and LINK edit a draft, COMMIT enacts it.
+ * LINK with node and peer 0 means every pair. CLEAR, GROUP and LINK edit a draft, COMMIT enacts it
+ * for the network `peer`.
  * DIRECT: the cluster's director is `node` (0: no director).
  * PUBLISH: packets from port `peer` (the upper half is the protocol, TCP or UDP) of the cluster
  * address whose way out is `source` take the cluster's way out `node`.
@@ -107,7 +112,7 @@ struct request {
 			};
 			uint32_t delay_us, jitter_us;
 		};
-		unsigned char address[16];	/* an IPv4 address is mapped to IPv6 */
+		unsigned char address[16]; /* an IPv4 address is mapped to IPv6 */
 	};
 	uint32_t zero;
 };
@@ -119,12 +124,12 @@ struct counters {
 
 struct report {
 	uint32_t kind, port, node, error;
-	struct counters counters;	/* in the answer to STATS */
+	struct counters counters; /* in the answer to STATS */
 };
 
 struct frame {
 	TAILQ_ENTRY(frame) entry;
-	uint64_t due;		/* only for a delayed frame, as are `from` and `to` */
+	uint64_t due; /* only for a delayed frame, as are `from` and `to` */
 	unsigned from, to;
 	size_t sent, length;
 	unsigned char bytes[];
@@ -133,15 +138,15 @@ struct frame {
 TAILQ_HEAD(frames, frame);
 
 struct port {
-	int fd;			/* -1: nothing is plugged in */
+	int fd; /* -1: nothing is plugged in */
 	enum port_kind kind;
 	unsigned node;
-	struct port *trunk;	/* of a node on a far host */
+	struct port *trunk; /* of a node on a far host */
 	bool wants_write, paused, unreported;
 	struct frames held;
-	struct frame *last_urgent;	/* of those at the head of `held` */
+	struct frame *last_urgent; /* of those at the head of `held` */
 	size_t queued;
-	unsigned char *inbox;	/* of an uplink: the beginning of a frame whose end is still to come */
+	unsigned char *inbox; /* of an uplink: the beginning of a frame whose end is still to come */
 	size_t inbox_used;
 	struct counters counters;
 };
@@ -157,19 +162,19 @@ struct faults {
 
 static struct port ports[PORT_KINDS][NODES];
 static struct port *const to_main = &ports[TRUNK][0];
-static struct faults draft, active;
-static struct frames delayed = TAILQ_HEAD_INITIALIZER(delayed);	/* the soonest first */
+static struct faults draft, active[NETWORKS];
+static struct frames delayed = TAILQ_HEAD_INITIALIZER(delayed); /* the soonest first */
 static size_t delayed_count, delayed_bytes;
-static uint64_t last_due[NODES][NODES], timer_due, gathered_due;
+static uint64_t last_due[NETWORKS][NODES][NODES], timer_due, gathered_due;
 static unsigned plugged_nodes;
 static unsigned char batch[BATCH][FRAME_BYTES];
 static unsigned director;
-static unsigned char sources[NODES][16];	/* the cluster's addresses, by their ways out */
+static unsigned char sources[NODES][16]; /* the cluster's addresses, by their ways out */
 /* The ways out of ports that are published, by the way of their address. Most of this is never touched. */
 static unsigned char tcp_uplinks[NODES][1 << 16], udp_uplinks[NODES][1 << 16];
-static unsigned char targets[NODES];	/* the way of the address to which a way leads */
-static unsigned char aliases[NODES][16];	/* the link-local address at which passt has called by a way */
-static unsigned char callers[1 << 16];	/* by which way a UDP port of the host has called last */
+static unsigned char targets[NODES];	 /* the way of the address to which a way leads */
+static unsigned char aliases[NODES][16]; /* the link-local address at which passt has called by a way */
+static unsigned char callers[1 << 16];	 /* by which way a UDP port of the host has called last */
 static int epoll_fd, timer_fd;
 static uint64_t random_state;
 static struct report answer;
@@ -285,7 +290,7 @@ static void unplug(struct port *port)
 	if (port->fd < 0 && !port->trunk)
 		return;
 	if (port->fd >= 0) {
-		watch_fd(EPOLL_CTL_DEL, port->fd, 0, 0);	/* another process may have the pipe, too */
+		watch_fd(EPOLL_CTL_DEL, port->fd, 0, 0); /* another process may have the pipe, too */
 		if (close(port->fd) < 0 && errno != EINTR)
 			die("close");
 		plugged_nodes -= port->kind == NODE;
@@ -443,11 +448,16 @@ static ssize_t send_beginning(int fd, struct frame *frame)
 	_Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))] = { 0 };
 	struct iovec part = { frame->bytes, PREFIX_BYTES + 1 };
 	struct msghdr message = {
-		.msg_iov = &part, .msg_iovlen = 1, .msg_control = room, .msg_controllen = sizeof room,
+		.msg_iov = &part,
+		.msg_iovlen = 1,
+		.msg_control = room,
+		.msg_controllen = sizeof room,
 	};
 	struct cmsghdr *head = CMSG_FIRSTHDR(&message);
 
-	*head = (struct cmsghdr){ .cmsg_len = CMSG_LEN(sizeof(int)), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS };
+	*head = (struct cmsghdr){ .cmsg_len = CMSG_LEN(sizeof(int)),
+				  .cmsg_level = SOL_SOCKET,
+				  .cmsg_type = SCM_RIGHTS };
 	memcpy(CMSG_DATA(head), &timer_fd, sizeof timer_fd);
 	return sendmsg(fd, &message, MSG_DONTWAIT | MSG_NOSIGNAL);
 }
@@ -534,6 +544,11 @@ static void send_frames(struct port *port, struct iovec *parts, unsigned count)
 
 /* ---- delayed frames ---- */
 
+static enum network network_of(const unsigned char *frame)
+{
+	return frame[12] == 0x81 && !frame[13] ? TEST_NETWORK : INTERCONNECT;
+}
+
 static void insert_delayed(struct frame *frame)
 {
 	struct frame *before = TAILQ_LAST(&delayed, frames);
@@ -565,7 +580,7 @@ static void set_timer(void)
 
 static void delay(struct port *from, struct port *to, const struct link *link, const struct iovec *part)
 {
-	uint64_t wait = link->delay_us, *last = &last_due[from->node][to->node];
+	uint64_t wait = link->delay_us, *last = &last_due[network_of(part->iov_base)][from->node][to->node];
 	struct frame *frame = NULL;
 
 	if (link->jitter_us)
@@ -602,9 +617,10 @@ static void deliver_due(void)
 	while ((frame = TAILQ_FIRST(&delayed)) && frame->due <= now) {
 		struct port *to = &ports[NODE][frame->to];
 		struct iovec part = { frame->bytes, frame->length };
+		const uint32_t *group = active[network_of(frame->bytes)].group;
 
 		/* A partition also cuts off the frames in transit. */
-		if (active.group[frame->from] != active.group[frame->to])
+		if (group[frame->from] != group[frame->to])
 			to->counters.faulted++;
 		else if (to->fd >= 0)
 			send_frames(to, &part, 1);
@@ -641,8 +657,7 @@ static unsigned asked_gateway(const unsigned char *frame, size_t length)
 	static const unsigned char request[] = { 8, 6, 0, 1, 8, 0, 6, 4, 0, 1 };
 	static const unsigned char network[] = { 192, 168, 50 };
 
-	if (length < 42 || memcmp(frame + 12, request, sizeof request) ||
-	    memcmp(frame + 38, network, sizeof network))
+	if (length < 42 || memcmp(frame + 12, request, sizeof request) || memcmp(frame + 38, network, sizeof network))
 		return 0;
 	return is_gateway(frame[41]) ? frame[41] : 0;
 }
@@ -774,8 +789,7 @@ static void give_alias(unsigned way, unsigned char *frame, size_t length)
 }
 
 /* The way out for a node's frame to this gateway; NULL if the node may not send the frame there. */
-static struct port *way_out(const struct port *from, unsigned gateway, const unsigned char *frame,
-			    size_t length)
+static struct port *way_out(const struct port *from, unsigned gateway, const unsigned char *frame, size_t length)
 {
 	int source = source_uplink(frame, length);
 
@@ -810,16 +824,23 @@ static void append(struct run *run, struct port *to, const struct iovec *part)
 
 static void pass(struct port *from, struct port *to, const struct iovec *part, struct run *run)
 {
-	const struct link *link = &active.link[from->node][to->node];
+	const unsigned char *frame = part->iov_base;
+	const enum network network = network_of(frame);
+	const struct faults *faults = &active[network];
+	const struct link *link = &faults->link[from->node][to->node];
 
-	if (active.group[from->node] != active.group[to->node] ||
+	/* Without ARP, a cut in one direction would soon be a cut in both. */
+	if (network == TEST_NETWORK && part->iov_len >= HEADER_BYTES + VLAN_BYTES && is_arp(frame + VLAN_BYTES)) {
+		append(run, to, part);
+		return;
+	}
+	if (faults->group[from->node] != faults->group[to->node] ||
 	    (link->drop_ppm && random_below(PPM) < link->drop_ppm)) {
 		from->counters.faulted++;
 		return;
 	}
 	/* After a delay is removed, a new frame still follows the delayed frames. */
-	if (link->delay_us || link->jitter_us ||
-	    (delayed_count && last_due[from->node][to->node] > now_ns()))
+	if (link->delay_us || link->jitter_us || (delayed_count && last_due[network][from->node][to->node] > now_ns()))
 		delay(from, to, link, part);
 	else
 		append(run, to, part);
@@ -994,7 +1015,7 @@ static void read_uplink(struct port *port)
 
 	memcpy(bytes, port->inbox, port->inbox_used);
 	got = port->kind == TRUNK_IN ? read(port->fd, bytes + port->inbox_used, room) :
-		recv(port->fd, bytes + port->inbox_used, room, MSG_DONTWAIT);
+				       recv(port->fd, bytes + port->inbox_used, room, MSG_DONTWAIT);
 	if (got < 0 && is_full(errno))
 		return;
 	if (got <= 0) {
@@ -1016,15 +1037,13 @@ static void read_uplink(struct port *port)
 
 static bool names_port(const struct request *request)
 {
-	return request->port < PORT_KINDS && request->node <= MAX_NODE &&
-	       (request->node || request->port >= CLUSTER);
+	return request->port < PORT_KINDS && request->node <= MAX_NODE && (request->node || request->port >= CLUSTER);
 }
 
 static bool names_link(const struct request *request)
 {
 	bool all = !request->node && !request->peer;
-	bool pair = request->node >= 1 && request->node <= MAX_NODE && request->peer >= 1 &&
-		    request->peer <= MAX_NODE;
+	bool pair = request->node >= 1 && request->node <= MAX_NODE && request->peer >= 1 && request->peer <= MAX_NODE;
 
 	return (all || pair) && request->drop_ppm <= PPM && request->delay_us <= LONGEST_DELAY_US &&
 	       request->jitter_us <= LONGEST_DELAY_US;
@@ -1049,7 +1068,8 @@ static int publish(const struct request *request)
 
 	if (request->node > MAX_NODE || request->source > MAX_NODE || (protocol != TCP && protocol != UDP))
 		return EINVAL;
-	(protocol == TCP ? tcp_uplinks : udp_uplinks)[request->source][request->peer & 0xffff] = (unsigned char)request->node;
+	(protocol == TCP ? tcp_uplinks : udp_uplinks)[request->source][request->peer & 0xffff] =
+		(unsigned char)request->node;
 	if (request->node)
 		targets[request->node] = (unsigned char)request->source;
 	return 0;
@@ -1091,7 +1111,9 @@ static int obey(const struct request *request, struct iovec *frame, int *fd)
 		draft_link(request);
 		return 0;
 	case COMMIT:
-		active = draft;
+		if (request->peer >= NETWORKS)
+			return EINVAL;
+		active[request->peer] = draft;
 		return 0;
 	case DIRECT:
 		if (request->node > MAX_NODE)
@@ -1156,7 +1178,10 @@ static bool read_control(void)
 	/* Without padding, only one descriptor fits: the kernel closes any others, and sets MSG_CTRUNC. */
 	_Alignas(struct cmsghdr) char room[CMSG_LEN(sizeof(int))];
 	struct msghdr message = {
-		.msg_iov = parts, .msg_iovlen = 2, .msg_control = room, .msg_controllen = sizeof room,
+		.msg_iov = parts,
+		.msg_iovlen = 2,
+		.msg_control = room,
+		.msg_controllen = sizeof room,
 	};
 	ssize_t got = recvmsg(CONTROL_FD, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
 	int fd, error = EINVAL;
@@ -1274,8 +1299,7 @@ static void set_up(void)
 	for (unsigned i = 0; i < PORT_KINDS * NODES; i++) {
 		struct port *port = &ports[i / NODES][i % NODES];
 
-		*port = (struct port){
-			.fd = -1, .kind = (enum port_kind)(i / NODES), .node = i % NODES };
+		*port = (struct port){ .fd = -1, .kind = (enum port_kind)(i / NODES), .node = i % NODES };
 		TAILQ_INIT(&port->held);
 	}
 	epoll_fd = epoll_create1(EPOLL_CLOEXEC);

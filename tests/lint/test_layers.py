@@ -26,7 +26,19 @@ MAY_IMPORT = {
     "node": {"node", "common"},
     "manual": {"manual", "node"},
     "provision": {"provision", "node", "host", "common"},
-    "cli": {"cli", "provision", "api", "manual", "top", "web", "monitor", "host", "common"},
+    "testing": {"testing", "host", "common"},
+    "cli": {
+        "cli",
+        "testing",
+        "provision",
+        "api",
+        "manual",
+        "top",
+        "web",
+        "monitor",
+        "host",
+        "common",
+    },
     # A node's users import the API, which asks the daemon and is no part of the daemon.
     "api": {"common"},
 }

@@ -41,6 +41,9 @@ COMPLETED = {
     ("web", "cert"): shtab.FILE, ("web", "key"): shtab.FILE, ("web", "password_file"): shtab.FILE,
     ("logs", "cluster"): KEPT, ("logs", "nodes"): NODES,
     ("publish", "cluster"): CLUSTERS, ("net", "cluster"): CLUSTERS, ("clean", "kept"): KEPT,
+    **{(verb, "cluster"): CLUSTERS for verb in ("fault", "gdb", "pause", "resume", "tasks")},
+    ("gdb", "node"): NODES, ("tasks", "node"): NODES, ("start", "file"): shtab.FILE,
+    ("snapshot", "cluster"): KEPT, ("root", "cluster"): KEPT,
 }  # fmt: skip
 """The completer of each argument, by verb and argparse's `dest`."""
 

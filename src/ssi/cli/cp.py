@@ -4,7 +4,7 @@
 NODE:PATH is a file of the node, any other word a file of this host (write ./a:b for a name with a
 colon). Paths of a node begin at /root. All nodes have one root: the choice of node matters only
 for node-local directories such as /run. A file appears under its name once complete. Copies belong
-to the copying user: to root in the nodes.
+to the copying user: to root in the nodes. Files can also be copied out of a stopped cluster.
 
   ssi cp notes.txt 1:                ssi cp -r project 1:/srv/
   ssi cp 2:/etc/hosts .              ssi cp -r 1:/var/log logs
@@ -19,7 +19,7 @@ from ssi.cli.request import cluster_option
 from ssi.common.errors import UsageError
 from ssi.common.nodes import parse_node
 from ssi.host.cluster.copying import copy_in, copy_out
-from ssi.host.cluster.spec import choose_running
+from ssi.host.cluster.spec import choose_kept, choose_running
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -55,8 +55,7 @@ def run(args: argparse.Namespace) -> int:
     if (node is None) == (to is None):
         hint = "cp" if node is None else f"ssi exec {node} -- cp …: all nodes have one root"
         raise UsageError("one side must be this host, the other one a node", hint=hint)
-    place = choose_running(args.cluster)
     if to is not None:
-        return copy_in(place, to, paths, target, recursive=args.recursive)
+        return copy_in(choose_running(args.cluster), to, paths, target, recursive=args.recursive)
     assert node is not None
-    return copy_out(place, node, paths, target, recursive=args.recursive)
+    return copy_out(choose_kept(args.cluster), node, paths, target, recursive=args.recursive)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""`ssi ls`: the running clusters, their nodes and when they were started."""
+"""`ssi ls`: the running clusters with their nodes, and the stopped ones with their settings."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ import argparse
 import time
 from typing import Any
 
-from ssi.cli.output import add_json, print_json, print_line, talk
+from ssi.cli.output import add_json, print_json, print_line
+from ssi.cli.settings import render_settings
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import fold_nodes
 from ssi.host.cluster.client import ask
+from ssi.host.cluster.kept import measure_disks
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
@@ -26,7 +28,7 @@ WIDEST = 45
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-v", "--verbose", action="store_true", help="a line for each node")
     parser.add_argument("-a", "--all", action="store_true",
-                        help="also stopped clusters that have kept their root")  # fmt: skip
+                        help="with --json: also the stopped clusters")  # fmt: skip
     add_json(parser)
 
 
@@ -36,6 +38,7 @@ def _describe(place: ClusterPlace, state: str, answer: wire.Message) -> dict[str
         "id": place.id, "state": state,
         "started": answer.get("started"), "nodes": answer.get("nodes", []),
         "lost": answer.get("lost", []), "published": answer.get("published", []),
+        **({"paused": answer["paused"]} if answer.get("paused") else {}),
     }  # fmt: skip
 
 
@@ -51,6 +54,8 @@ def _summarize(cluster: dict[str, Any]) -> tuple[object, ...]:
     nodes = " ".join(map(str, numbers)) or "none"
     if len(nodes) > WIDEST:
         nodes = fold_nodes(numbers)
+    if "paused" in cluster:
+        nodes += f" ({cluster['paused']})"
     state, started = cluster["state"], cluster["started"]
     date = time.strftime("%b %d %Y, %H:%M:%S %Z", time.localtime(started)) if started else "-"
     return cluster["id"], nodes if state == "running" else state, date
@@ -60,21 +65,40 @@ def run(args: argparse.Namespace) -> int:
     """List the clusters."""
     running = list_running()
     clusters = [_status(place) for place in running]
-    if args.all:
-        clusters += [_describe(one, "stopped", {}) for one in list_kept() if one not in running]
+    stopped = [place for place in list_kept() if place not in running]
     if args.json:
-        print_json(clusters)
+        print_json(clusters + [_describe(place, "stopped", {}) for place in stopped if args.all])
         return 0
-    if not clusters:
+    if clusters:
+        _print_running(clusters, verbose=args.verbose)
+    elif not stopped:
         print_line("No clusters have been found")
-        if kept := ", ".join(str(place.id) for place in list_kept()):
-            talk(f"Stopped, with their files kept: {kept}. `ssi start -c NUMBER` starts one again.")
-        return 0
+    if stopped:
+        print_line(
+            "\n" * bool(clusters)
+            + "These clusters are stopped; `ssi start --again -c ID` starts one:"
+        )
+        _print_stopped(stopped)
+    return 0
+
+
+def _print_stopped(places: list[ClusterPlace]) -> None:
+    from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
+
+    rows = []
+    for place in places:
+        spec, size = place.read_spec(), f"{measure_disks(place.state) >> 20}M"
+        count = len(list(place.snapshots.glob("[!.]*")))
+        rows.append((place.id, "stopped", size, count, render_settings(spec) if spec else "?"))
+    print_table(("ID", "State", "Size", "Snapshots", "Last settings"), rows)
+
+
+def _print_running(clusters: list[dict[str, Any]], *, verbose: bool) -> None:
     from ssi.cli.table import print_table  # noqa: PLC0415 - --json need not load rich
 
     print_line("The following clusters have been found:")
     print_table(("ID", "Nodes", "Date started"), map(_summarize, clusters))
-    if args.verbose:
+    if verbose:
         print_line("")
         is_spread = any(n.get("host", MAIN) != MAIN for one in clusters for n in one["nodes"])
         headings = *NODE_HEADINGS, *["Host"] * is_spread, "Trouble"
@@ -83,7 +107,6 @@ def run(args: argparse.Namespace) -> int:
             print_line("")
             print_table(("ID", "Port", "Leads to"), published)
     _print_lost(clusters)
-    return 0
 
 
 def _print_lost(clusters: list[dict[str, Any]]) -> None:

@@ -26,6 +26,10 @@ VERBS = {
     "add": "boot more nodes",
     "rm": "crash nodes",
     "stop": "stop a cluster",
+    "pause": "let all nodes and their clocks stand still",
+    "resume": "let a paused cluster go on",
+    "snapshot": "save and restore a cluster's disks",
+    "root": "check or enlarge a stopped cluster's root",
     "ls": "list the clusters",
     "console": "attach to a node's console",
     "exec": "run a command in a node",
@@ -39,6 +43,9 @@ VERBS = {
     "logs": "show the logs of nodes and supervisor, in order",
     "publish": "lead ports of this host to the cluster's address",
     "net": "cut, slow down and heal the virtual network",
+    "fault": "give your software faults that the cluster survives",
+    "gdb": "debug a node's kernel",
+    "tasks": "show where the tasks of a node's daemon wait",
     "create": "make this machine the first node of a real cluster",
     "addnode": "add a real machine to the cluster",
     "rmnode": "take a real machine out of the cluster",
@@ -49,7 +56,15 @@ VERBS = {
 }
 """The verbs and their summaries, in the order of `ssi -h`; each verb is a module here."""
 
-ELSEWHERE = {"status": "ls", "list": "ls", "shell": "exec", "ssh": "exec", "run": "exec"}
+ELSEWHERE = {
+    "status": "ls",
+    "list": "ls",
+    "shell": "exec",
+    "ssh": "exec",
+    "run": "exec",
+    "fsck": "root check",
+    "grow": "root grow",
+}
 """Verbs of similar tools, and the verb that does their job here."""
 
 INTERRUPTED = 128 + signal.SIGINT
@@ -91,6 +106,13 @@ def _check_verb(arguments: Sequence[str]) -> None:
         )
 
 
+def _put_options_first(words: Sequence[str]) -> list[str]:
+    """argparse takes no option before a last operand that may be missing."""
+    pairs = zip(["", *words], words, strict=False)
+    ranks = [not (word.startswith("-") or last in {"-c", "--cluster"}) for last, word in pairs]
+    return [words[at] for at in sorted(range(len(words)), key=ranks.__getitem__)]
+
+
 def _translate(arguments: Sequence[str]) -> list[str]:
     """Return `arguments` with the forms that argparse cannot read rewritten: help VERB, kill -9."""
     match arguments:
@@ -98,6 +120,8 @@ def _translate(arguments: Sequence[str]) -> list[str]:
             return [*verb[:1], "-h"]
         case ["kill", *rest]:
             return ["kill", *(re.sub("^-([0-9]+|[A-Z][A-Z0-9]+)$", r"-s\1", arg) for arg in rest)]
+        case ["snapshot" | "root" as verb, *rest]:
+            return [verb, *_put_options_first(rest)]
     return list(arguments)
 
 

@@ -2,10 +2,13 @@
 """`ssi net`: partitions, losses and delays of the virtual network, on purpose.
 
 partition 1,2 3   frames pass only inside a group; the rest is one more
+cut 1 2           lose all frames from node 1 to node 2, but none back
 drop 1 2 10%      lose frames between two nodes, both ways (or: drop all 10%)
 delay all 50ms±10ms
 heal              no faults any more
 show              print the current faults
+
+These faults hit the cluster itself, which fences nodes. `ssi fault` hits only your software.
 """
 
 from __future__ import annotations
@@ -33,23 +36,22 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _read_words(args: argparse.Namespace) -> list[str]:
+def read_words(args: argparse.Namespace, verb: str) -> list[str]:
     """Return the words without the options among them, which are put into `args`.
 
     argparse takes options between the words of a verb only for a parser that has no verbs.
     """
-    parser = argparse.ArgumentParser(prog="ssi net")
-    parser.add_argument("words", nargs="*")
+    parser = argparse.ArgumentParser(prog=f"ssi {verb}")
     _add_options(parser)
-    given = parser.parse_intermixed_args(args.words)
+    given, words = parser.parse_known_args(args.words)  # a word may look like an option: -30s
     args.cluster = given.cluster or args.cluster
     args.json = given.json or args.json
-    return given.words or ["show"]
+    return words or ["show"]
 
 
 def run(args: argparse.Namespace) -> int:
     """Change or show the faults of a cluster's network."""
-    words = _read_words(args)
+    words = read_words(args, "net")
     if words != ["show"]:
         # Parse before the first request, so that a usage error needs no running cluster.
         parse_faults(words, Faults())

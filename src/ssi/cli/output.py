@@ -17,6 +17,18 @@ def talk(text: str) -> None:
     sys.stderr.write(text + "\n")
 
 
+def confirm(question: str, *, force: bool) -> None:
+    """Raise SsiError unless the user agrees, or has said --force."""
+    if force:
+        return
+    if not sys.stdin.isatty():
+        raise SsiError(f"there is no terminal to ask at: {question}", hint="say --force")
+    sys.stderr.write(f"{question} [y/N] ")
+    sys.stderr.flush()
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        raise SsiError("nothing has been changed")
+
+
 def add_json(parser: argparse.ArgumentParser) -> None:
     """Give `parser` the option --json."""
     parser.add_argument("--json", action="store_true", help="print the result as JSON")

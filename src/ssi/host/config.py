@@ -90,6 +90,11 @@ def parse_setting(key: str, text: str | None, what: str) -> int | None:
     return NUMBERS[key][1](text, what) if text else None
 
 
+def parse_data(text: str | None) -> int:
+    """Return the size of a data disk in MiB, 0 for none."""
+    return 0 if text is None or text == "0" else parse_mib(text, "data", 16, 1 << 20)
+
+
 def _cut_comment(line: str) -> str:
     """Return `line` without its comment; as in a shell, a # inside a word is part of the word."""
     found = (token for token in _TOKEN.finditer(line) if token[0] == "#")

@@ -66,9 +66,9 @@ def test_ls_mentions_stopped_clusters(
         monkeypatch.setenv(name, str(tmp_path))
     (tmp_path / "ssi/10002").mkdir(parents=True)
     assert main(["ls"]) == 0
-    said = capsys.readouterr()
-    assert said.out == "No clusters have been found\n"
-    assert said.err.startswith("Stopped, with their files kept: 10002.")
+    assert "10002  stopped" in capsys.readouterr().out
+    assert main(["ls", "--json"]) == 0
+    assert capsys.readouterr().out == "[]\n"
 
 
 def test_the_version_is_the_projects() -> None:

@@ -19,6 +19,15 @@ LINES = {
     m.Heard((2,)): '"is":"silence","heard":[2]',
     m.Membership(3, (1,), 0, "UP"): '"is":"member","view":3,"members":[1],"init":0,"state":"UP"',
     m.TokenTime(2500): '"is":"token-time","ms":2500',
+    m.Reply(1, "x"): '"is":"reply","serial":1,"text":"x","failed":false',
+    m.ListTasks(1): '"is":"tasks","serial":1',
+    m.Resumed(1.5): '"is":"resumed","paused_s":1.5',
+    m.Inject(1, m.NodeFaults()): (
+        '"is":"inject","serial":1,'
+        '"faults":{"paused":false,"skew_s":0.0,"disk_fails":false,"disk_delay_ms":0}'
+    ),
+    r.Pause(True): '"do":"pause","paused":true',
+    r.Fault((("heal",),)): '"do":"fault","commands":[["heal"]]',
     m.Held(): '"is":"held"',
     m.RootClean(): '"is":"root-clean"',
     m.Going("halt"): '"is":"going","how":"halt"',

@@ -11,7 +11,7 @@ from ssi.common.errors import NodeLost, SsiError
 from ssi.common.nodes import parse_node
 from ssi.common.wire import Message
 from ssi.host.cluster.client import connect, converse
-from ssi.host.cluster.requests import Add, Facts, Net, Remove, Request, Status
+from ssi.host.cluster.requests import Add, Facts, Fault, Net, Remove, Request, Status
 from ssi.host.cluster.running import running
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.net.faults import Faults, parse_faults
@@ -31,6 +31,8 @@ class HostAccess(Access):
             status = await self._request(Status())
         except SsiError as error:
             raise ClusterEnded(f"{self.name} has ended") from error
+        if status.get("paused"):
+            raise NodeLost(status["paused"])
         ready = [node["node"] for node in status["nodes"] if node["state"] == "ready"]
         if not ready:
             raise NodeLost("no node is up")
@@ -43,6 +45,9 @@ class HostAccess(Access):
             await converse(line, Facts(), lambda facts: on_facts(wire.load(HostFacts, facts)))
 
     async def control(self, verb: str, *arguments: str) -> None:
+        if verb == "fault":
+            await self._request(Fault([arguments]))
+            return
         if verb != "net":
             nodes = [parse_node(text) for text in arguments]
             await self._request({"add": Add, "rm": Remove}[verb](nodes))

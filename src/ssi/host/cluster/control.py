@@ -21,10 +21,14 @@ from ssi.common.tagged import Dispatcher
 from ssi.common.wire import Message, Value
 from ssi.host.cluster.diskspace import explain_full_disk
 from ssi.host.cluster.losses import Loss
+from ssi.host.cluster.owner import Owner
+from ssi.host.cluster.pausing import USER
 from ssi.host.cluster.requests import (
     Add,
     AddOn,
     Attach,
+    Discard,
+    Disown,
     Exec,
     Facts,
     Net,
@@ -33,11 +37,13 @@ from ssi.host.cluster.requests import (
     Request,
     Start,
     Status,
+    Steer,
     Stop,
 )
 from ssi.host.cluster.sessions import run_console
 from ssi.host.cluster.streamline import send_loss, send_packet_notice
 from ssi.host.cluster.supervisor import Supervisor
+from ssi.host.cluster.testbed import TestBed
 from ssi.host.net.faults import Faults, render_faults
 from ssi.host.net.published import Published
 
@@ -85,6 +91,10 @@ class Control:
         self._requests.on(Net, self._net)
         self._requests.on(Publish, self._publish)
         self._requests.on(Facts, self._facts)
+        self._requests.on(Disown, self._disown)
+        self._requests.on(Discard, self._discard)
+        self._testbed = TestBed(supervisor, self._requests)
+        self.owner = Owner(supervisor.spec.owner, supervisor.finished)
 
     async def serve(self, ready: int) -> None:
         """Serve until the cluster ends; write a byte to `ready` once the socket listens."""
@@ -114,7 +124,7 @@ class Control:
         if not self._requests.handles(request):
             raise ProtocolError(f"unknown request {name!r:.40}")
         # A console is a user's screen, and `ssi ls` and monitors show losses themselves.
-        if name not in {Attach.KIND, Status.KIND, Facts.KIND}:
+        if name not in {Attach.KIND, Status.KIND, Facts.KIND, Steer.KIND}:
             notify = send_packet_notice if name == Exec.KIND else _send_notice
             client = _Client(partial(notify, line), request.get("person") is True)
             self._clients[line] = client
@@ -147,6 +157,7 @@ class Control:
     # -- requests ------------------------------------------------------------------------------
 
     async def _add(self, request: Add, line: Line) -> Answer:
+        self._supervisor.pausing.refuse()
         if request.ssh_agent:
             os.environ["SSH_AUTH_SOCK"] = request.ssh_agent
         hosts = dict.fromkeys(request.nodes, request.host) if isinstance(request, AddOn) else {}
@@ -206,6 +217,7 @@ class Control:
                 self._supervisor.finished.set()
 
     async def _rm(self, request: Remove, _: Line) -> Answer:
+        self._supervisor.pausing.refuse(unless=USER)
         for node in request.nodes:
             # A lost node is gone already; only its entry in the losses is removed.
             if not self._supervisor.losses.pop(node, None):
@@ -213,15 +225,27 @@ class Control:
         await self._supervisor.crash(request.nodes)
         if waits := self._supervisor.explain_unserved():
             self.notify(waits)
-        if not self._supervisor.members:
+        if not self._supervisor.members and not request.stays:
             self._supervisor.finished.set()
         return {"nodes": sorted(request.nodes), "ends": self._supervisor.finished.is_set()}
 
     async def _stop(self, request: Stop, _: Line) -> Answer:
+        self._supervisor.pausing.refuse(unless=USER)
+        await self._supervisor.pausing.release(USER)
         timeout_s = LEAVE_S if request.within_s is None else request.within_s
         killed = await self._supervisor.stop(timeout_s=timeout_s)
         self._supervisor.finished.set()
         return {"killed": killed}
+
+    async def _disown(self, _: Disown, __: Line) -> Answer:
+        self.owner.forget()
+        for member in self._supervisor.members.values():
+            member.streams.spare()
+        return {}
+
+    async def _discard(self, _: Discard, __: Line) -> Answer:
+        self.owner.abandon()
+        return {}
 
     async def _status(self, _: Status, __: Line) -> Answer:
         members = sorted(self._supervisor.members.items())
@@ -229,6 +253,8 @@ class Control:
         return {
             "id": self._supervisor.spec.id,
             "started": self._started,
+            "owner": self.owner.pid,
+            "paused": self._supervisor.pausing.explain(),
             "nodes": [
                 {**m.row(), "trouble": self._supervisor.explain_trouble(m) or full_disk}
                 for _, m in members
@@ -257,6 +283,7 @@ class Control:
 
     def _list_facts(self) -> Message:
         members, faults = self._supervisor.members, self._supervisor.faults
+        injected = self._testbed.injected
         lost = {node: loss.why for node, loss in self._supervisor.losses.items()}
         troubles = {
             node: self._supervisor.explain_trouble(member) for node, member in members.items()
@@ -264,7 +291,9 @@ class Control:
         return {
             "phases": {node: member.phase for node, member in members.items()},
             "troubles": lost | {node: trouble for node, trouble in troubles.items() if trouble},
-            "faults": [] if faults == Faults() else render_faults(faults),
+            "faults": [*render_faults(faults) * (faults != Faults()), *injected.render()],
+            "networks": {"interconnect": faults.to_json(), "test": injected.network.to_json()},
+            "paused": self._supervisor.pausing.explain(),
             "hosts": self._supervisor.hosts.list_names(),
         }
 
@@ -275,6 +304,8 @@ class Control:
         except NodeLost as error:
             send_loss(line, error)
         else:
+            if paused := self._supervisor.pausing.explain():
+                send_packet_notice(line, f"the command waits: the cluster is {paused}")
             await member.streams.run(line)
 
     async def _console(self, request: Attach, line: Line) -> Answer:

@@ -12,7 +12,7 @@ from typing import IO
 from ssi.common import filecopy
 from ssi.common.filecopy import Copy, CopyError
 from ssi.host.cluster.remote import Manner, run_command
-from ssi.host.cluster.spec import ClusterPlace
+from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 
 NAME = "ssi"
 
@@ -75,7 +75,12 @@ def _copy(place: ClusterPlace, node: int, argv: list[str], work: Work, *, inward
     local = threading.Thread(target=_run_local, args=(work, copy, ours, mode), daemon=True)
     local.start()
     try:
-        status = run_command(place, node, argv, manner)
+        if inward or place not in {*list_kept()} - {*list_running()}:
+            status = run_command(place, node, argv, manner)
+        else:
+            from ssi.host.cluster.maintenance import run_inside  # noqa: PLC0415 - loads asyncio
+
+            status = run_inside(place, node, argv, theirs)
     finally:
         os.close(theirs)
         try:

@@ -55,7 +55,7 @@ class Detection:
         silent = {node: self._sample(node) for node in missed}
         # corosync also waits for a node that died before it was in a ring.
         gone = self._died - self._members.keys()
-        for decision in self._suspects.report(witness.number, heard, silent, time.monotonic()):
+        for decision in self._suspects.report(witness.number, heard, silent, witness.read_clock()):
             if decision.why:
                 logger.info("node%d misses node %s: killing node%d, as %s", witness.number,
                             fold_nodes(missed), decision.node, decision.why)  # fmt: skip

@@ -13,11 +13,12 @@ that even a supervisor that was killed leaves nothing behind.
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import sys
 
 from ssi.host.cluster.halves import merge_halves
-from ssi.host.cluster.spec import ClusterPlace, remove_runtime
+from ssi.host.cluster.spec import ABANDONED, ClusterPlace, remove_runtime
 from ssi.host.uml.process import become_subreaper, end_descendants
 
 
@@ -46,8 +47,11 @@ def main() -> int:
     _, status = os.waitpid(pid, 0)
     end_descendants()
     remove_runtime(place)
-    merge_halves(place)
-    return os.waitstatus_to_exitcode(status)
+    if (code := os.waitstatus_to_exitcode(status)) == ABANDONED:
+        shutil.rmtree(place.state, ignore_errors=True)
+    else:
+        merge_halves(place)
+    return code
 
 
 if __name__ == "__main__":

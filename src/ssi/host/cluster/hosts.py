@@ -8,15 +8,16 @@ import collections
 import contextlib
 import itertools
 import os
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.half import STORAGE_NODES
+from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
-from ssi.host.disk import PRIVATE, make_blank
+from ssi.host.disk import PRIVATE, make_blank, make_ext4
 from ssi.host.far.link import FarHost, Files, read_files
 from ssi.host.far.messages import Boot
 from ssi.host.far.placement import MAIN, parse_host
@@ -24,6 +25,9 @@ from ssi.host.net.switch import Switch
 from ssi.host.uml.cmdline import NodeSpec
 from ssi.host.uml.cpus import Cpus
 from ssi.host.uml.node import VirtualNode, run_node
+from ssi.host.uml.pauses import Pauses
+from ssi.host.uml.virtiofs import serving
+from ssi.host.volume import check_volumes, parse_volume, render_targets
 
 SERVING_MIB = 4
 """A near node gets so much more memory for each far node that it may have to serve."""
@@ -45,6 +49,8 @@ class Hosts:
         self._root = root
         self.token_ms = spec.token_ms
         self._cpus = Cpus(spec.cpus)
+        self.pauses = Pauses()
+        self._volumes = sorted(map(parse_volume, spec.volumes), key=lambda volume: volume.target)
         self._tasks = [group.create_task(self._cpus.watch())]
         self._runs = itertools.count(1)
         self._running: set[int] = set()
@@ -76,11 +82,28 @@ class Hosts:
             return self._place.half(node) if node in STORAGE_NODES else None
         return self._place.root if self.name_of(node) == MAIN else None
 
+    async def pause(self, near_kernels: Collection[int]) -> None:
+        """Stop these kernels, all far ones and their clocks; raises SsiError."""
+        guarded = self._spec.guarded
+        far = (host.set_paused(paused=True, guarded=guarded) for host in self._far.values())
+        await asyncio.gather(*far, self.pauses.begin(near_kernels, guarded=guarded))
+
+    async def resume(self) -> None:
+        """Let all kernels go on."""
+        self.pauses.end()
+        guarded = self._spec.guarded
+        await asyncio.gather(
+            *(host.set_paused(paused=False, guarded=guarded) for host in self._far.values())
+        )
+
     async def prepare(self, wanted: Mapping[int, str], notify: Notify) -> None:
         """Make the `wanted` hosts of new nodes fit to boot them, or raise SsiError."""
         for node, name in wanted.items():
             if parse_host(name) != MAIN and self._spec.disks > 1 and node in STORAGE_NODES:
                 raise UsageError(f"node{node} has a half of the root, and must run on this host")
+            if name != MAIN and (self._spec.data_mib or self._volumes):
+                raise UsageError("a cluster with volumes or data disks runs on one host")
+        check_volumes(self._volumes)
         counts = collections.Counter(wanted.values())
         check_room(counts.pop(MAIN, 0), sum(self.name_of(node) == MAIN for node in self._running))
         if counts:
@@ -126,21 +149,38 @@ class Hosts:
         cluster, place = self._spec, self._place
         make_blank(place.swap(node), cluster.swap_mib << 20)
         place.swap(node).chmod(PRIVATE)
+        data = place.data(node) if cluster.data_mib else None
+        if data and not data.exists():
+            await asyncio.to_thread(make_ext4, data, cluster.data_mib << 20)
         serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
-        spec = NodeSpec(
-            node=node, kernel=cluster.kernel, ramdisk=cluster.ramdisk, root=self.disk_of(node),
-            swap=place.swap(node), memory_mib=cluster.memory_mib + serving_mib, umid=umid,
-            uml_dir=place.runtime / "uml", guarded=cluster.guarded, cpus=cluster.cpus,
-            turns=self._cpus.turns, extra=tuple(self._list_parameters(node)),
-        )  # fmt: skip
-        async with run_node(
-            spec, network=await self._switch.attach(node), held=self._root,
-            console_log=place.console_log(node), uml_log=place.uml_log(node),
-        ) as virtual:  # fmt: skip
-            with place.groups.open("a") as groups:
-                groups.write(f"{virtual.process.group}\n")
-            with self._cpus.binding(node, virtual.process.group):
-                yield virtual
+        async with self._serving_volumes(node, umid) as devices:
+            spec = NodeSpec(
+                node=node, kernel=cluster.kernel, ramdisk=cluster.ramdisk, root=self.disk_of(node),
+                swap=place.swap(node), memory_mib=cluster.memory_mib + serving_mib, umid=umid,
+                uml_dir=place.runtime / "uml", guarded=cluster.guarded, cpus=cluster.cpus,
+                turns=self._cpus.turns, pauses=self.pauses.file, data=data,
+                extra=(*self._list_parameters(node), *devices.values()),
+            )  # fmt: skip
+            async with run_node(
+                spec, network=await self._switch.attach(node), held=self._root,
+                console_log=place.console_log(node), uml_log=place.uml_log(node),
+            ) as virtual:  # fmt: skip
+                with place.groups.open("a") as groups:
+                    groups.write(f"{virtual.process.group}\n")
+                with self._cpus.binding(node, virtual.process.group, *devices):
+                    yield virtual
+
+    @contextlib.asynccontextmanager
+    async def _serving_volumes(self, node: int, umid: str) -> AsyncIterator[dict[int, str]]:
+        """Serve the volumes to one kernel; yields its parameters by the servers' process groups."""
+        async with contextlib.AsyncExitStack() as stack:
+            devices = []
+            for number, volume in enumerate(self._volumes):
+                path = self._place.runtime / f"uml/{umid}.{number}"
+                with self._place.uml_log(node).open("ab") as log:
+                    server = serving(virtiofsd_argv(), volume, number, path, log)
+                    devices.append(await stack.enter_async_context(server))
+            yield dict(devices)
 
     @contextlib.asynccontextmanager
     async def _run_far(self, node: int, umid: str) -> AsyncIterator[VirtualNode]:
@@ -165,6 +205,8 @@ class Hosts:
                 yield "ssi.half=/dev/ubda"
         elif not self.disk_of(node):
             yield "ssi.root=served"
+        if self._volumes:
+            yield f"ssi.volumes={render_targets(self._volumes)}"
         # A ramdisk of an older version does not know the parameter.
         if self._spec.addresses != (CLUSTER_ADDRESS,):
             yield f"ssi.address={','.join(self._spec.addresses)}"

@@ -19,13 +19,15 @@ from ssi.common.wire import Value
 from ssi.host.build.installer import Installation, install
 from ssi.host.capacity import check_room
 from ssi.host.cluster.client import OnEvent, ask
-from ssi.host.cluster.halves import merge_halves, split_root
+from ssi.host.cluster.halves import split_root
+from ssi.host.cluster.kept import claim_root, locked, settle_disks
 from ssi.host.cluster.key import make_key
 from ssi.host.cluster.member import read_tail
 from ssi.host.cluster.requests import Start
 from ssi.host.cluster.spec import (
     FIRST_ID,
     LAST_ID,
+    NEW,
     ClusterPlace,
     ClusterSpec,
     make_runtime,
@@ -33,8 +35,8 @@ from ssi.host.cluster.spec import (
 )
 from ssi.host.cluster.stopping import END_S, listens, wait_unlocked
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk, lock_disk, try_lock
-from ssi.host.paths import TOP, failed_boot_dir
+from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk
+from ssi.host.paths import TOP, failed_boot_dir, state_dir
 
 GFS2_SUPERBLOCK = 64 * 1024
 GFS2_MAGIC = b"\x01\x16\x19\x70"
@@ -52,6 +54,8 @@ class StartRequest(Value):
     """The tar with our own files in a root; None if the ramdisk does not match that tar."""
     hosts: Mapping[int, str] = dataclasses.field(default_factory=dict)
     """The hosts of the far nodes."""
+    prepared: Path | None = None
+    """A copy of `root` with a project's packages, from which a new root is copied instead."""
 
 
 def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0) -> None:
@@ -78,38 +82,18 @@ def check_images(request: StartRequest) -> None:
     _check_file(request.root, "root image", (GFS2_MAGIC,), at=GFS2_SUPERBLOCK)
 
 
-def find_free_cluster() -> int:
-    """Return the lowest cluster number that is neither running nor kept."""
-    for number in range(FIRST_ID, LAST_ID + 1):
-        place = ClusterPlace(number)
-        if not place.state.exists() and not place.runtime.exists():
-            return number
+def _reserve_cluster() -> ClusterPlace:
+    """Take the lowest cluster number that is neither running nor kept."""
+    for place in map(ClusterPlace, range(FIRST_ID, LAST_ID + 1)):
+        if not place.runtime.exists():
+            with contextlib.suppress(FileExistsError):  # another start may be quicker
+                place.state.mkdir()
+                return place
     raise SsiError("all cluster numbers are taken", hint="`ssi clean` frees some")
 
 
-@contextlib.contextmanager
-def locked(place: ClusterPlace) -> Iterator[int]:
-    """Hold the cluster's lock; yields its descriptor, which a child may inherit and hold on."""
-    try:
-        fd = os.open(place.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    except PermissionError as error:  # `sudo ssi start` can keep HOME, so root may own the lock
-        raise SsiError(
-            f"cluster {place.id} in {place.state} belongs to another user",
-            hint="start another cluster with `ssi start --new`",
-        ) from error
-    try:
-        if not try_lock(fd):
-            raise SsiError(
-                f"cluster {place.id} is running already, or starting or stopping",
-                hint=f"add nodes with `ssi add {place.id} NODE…`, "
-                "or start another cluster with `ssi start --new`",
-            )
-        yield fd
-    finally:
-        os.close(fd)
-
-
-def _describe(image: Path) -> str:
+def describe_image(image: Path) -> str:
+    """Return a text that changes with an image."""
     status = image.stat()
     return f"{image.resolve()} {status.st_size} {status.st_mtime_ns}"
 
@@ -120,10 +104,12 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
     Return descriptions of the root's source image and of the tar that supplied our own files.
     """
     if request.fresh or not (place.root.exists() and place.spec.exists()):
-        copy_disk(request.root, place.root)
-        return _describe(request.root), _find_software(request)
+        copy_disk(request.prepared or request.root, place.root)
+        for disk in place.state.glob("data_*.img"):
+            disk.unlink()
+        return describe_image(request.root), _find_software(request)
     kept = ClusterSpec.from_json(place.spec.read_text())
-    if explicit and kept.root_source != _describe(request.root):
+    if explicit and kept.root_source != describe_image(request.root):
         source = kept.root_source.rsplit(" ", 2)[0]
         raise SsiError(
             f"cluster {place.id} has a root of its own, copied from {source}",
@@ -139,7 +125,9 @@ def _find_software(request: StartRequest) -> str:
     software, root = request.software, request.root
     if not software or not software.parent.samefile(root.parent):
         return ""
-    return _describe(software) if software.stat().st_mtime_ns <= root.stat().st_mtime_ns else ""
+    return (
+        describe_image(software) if software.stat().st_mtime_ns <= root.stat().st_mtime_ns else ""
+    )
 
 
 def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> None:
@@ -152,27 +140,13 @@ def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> N
 def _write_spec(place: ClusterPlace, request: StartRequest, source: str, software: str) -> None:
     spec = dataclasses.replace(
         request.spec, kernel=request.spec.kernel.resolve(), ramdisk=request.spec.ramdisk.resolve(),
-        root_source=source,
-        software=_describe(request.software) if request.software else software,
+        id=place.id, root_source=source,
+        software=describe_image(request.software) if request.software else software,
     )  # fmt: skip
     partial = place.spec.with_suffix(".partial")
     with explain_full_disk(place.spec):
         partial.write_text(spec.to_json())
         partial.rename(place.spec)
-
-
-def _claim_root(place: ClusterPlace) -> int:
-    """Lock the cluster's root; return the lock's descriptor, which each kernel inherits.
-
-    No other process can lock the root while a kernel that may write to the root lives.
-    """
-    fd = lock_disk(place.root)
-    if fd is None:
-        raise SsiError(
-            f"the root of cluster {place.id} is in use by a process that is no node of it",
-            hint=f"`fuser -v {place.root}` shows the process",
-        )
-    return fd
 
 
 def _run_supervisor(place: ClusterPlace, lock: int, root: int) -> subprocess.Popen[bytes]:
@@ -229,14 +203,17 @@ def _uninterrupted() -> Iterator[None]:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def _make_directory(place: ClusterPlace) -> None:
+def _make_directory(number: int) -> ClusterPlace:
     try:
+        state_dir().mkdir(parents=True, exist_ok=True)
+        place = _reserve_cluster() if number == NEW else ClusterPlace(number)
         place.logs.mkdir(parents=True, exist_ok=True, mode=0o700)
     except OSError as error:
         raise SsiError(
-            f"{place.logs} cannot be made: {error.strerror}",
+            f"{error.filename} cannot be made: {error.strerror}",
             hint="point XDG_STATE_HOME to a directory of yours",
         ) from error
+    return place
 
 
 def start_cluster(
@@ -248,11 +225,10 @@ def start_cluster(
     """
     check_images(request)
     check_room(len(request.nodes) - len(request.hosts))
-    place = ClusterPlace(request.spec.id)
     notes = []
     with contextlib.ExitStack() as undo, contextlib.ExitStack() as held:
         with _uninterrupted():
-            _make_directory(place)
+            place = _make_directory(request.spec.id)
             lock = held.enter_context(locked(place))
             if not place.spec.exists():
                 undo.callback(shutil.rmtree, place.state, ignore_errors=True)
@@ -264,15 +240,18 @@ def start_cluster(
         # The kernels of leftover nodes would write to the same root.
         if ended := len(list(end_strays(place))):
             notes.append(f"ended the nodes that a killed supervisor had left: {ended}")
-        merge_halves(place)
+        settle_disks(place)
         source, software = _prepare_root(place, request, explicit=explicit_root)
-        root = _claim_root(place)
+        root = claim_root(place)
         held.callback(os.close, root)
         os.fchmod(root, PRIVATE)
-        if request.software and software != _describe(request.software):
+        if request.software and software != describe_image(request.software):
             _renew_software(place, request.spec, request.software)
             notes.append("ssi's own programs in the root were of another version, and are renewed")
         _write_spec(place, request, source, software)
+        sizes = {disk.stat().st_size >> 20 for disk in place.state.glob("data_*.img")}
+        if request.spec.data_mib and (kept := sizes - {request.spec.data_mib}):
+            notes.append(f"the kept data disks stay at {min(kept)}M")
         if request.spec.disks > 1:
             split_root(place)
         with explain_full_disk(place.key):

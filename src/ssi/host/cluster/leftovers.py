@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from ssi.common.errors import SsiError
 from ssi.common.wire import Value
 from ssi.host.cluster.client import ask
-from ssi.host.cluster.launch import locked
+from ssi.host.cluster.kept import locked
 from ssi.host.cluster.requests import Status
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running, remove_runtime
 from ssi.host.cluster.stopping import holds_lock, is_alive, wait_unlocked
@@ -83,7 +83,7 @@ def _remove_unfinished(place: ClusterPlace) -> Iterator[Removed]:
     for partial in sorted(place.state.glob("*.partial")):
         partial.unlink()
         yield Removed(place.id, f"unfinished file {partial}")
-    if place.state.is_dir() and not place.root.exists():
+    if place.state.is_dir() and not place.root.exists() and not place.snapshots.exists():
         shutil.rmtree(place.state)
         yield Removed(place.id, f"directory {place.state} of a start that did not get far")
 

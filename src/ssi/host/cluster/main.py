@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import signal
+from functools import partial
 
 from ssi.common.hostmessages import Log
 from ssi.common.logline import HOST, LineFormatter
@@ -13,7 +15,8 @@ from ssi.host.capacity import raise_file_limit
 from ssi.host.cluster.control import Control
 from ssi.host.cluster.diskspace import watch_disk_space
 from ssi.host.cluster.history import append_log
-from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
+from ssi.host.cluster.member import Member
+from ssi.host.cluster.spec import ABANDONED, ClusterPlace, ClusterSpec
 from ssi.host.cluster.supervisor import Supervisor
 from ssi.host.net.switch import Switch
 from ssi.host.uml.process import become_subreaper
@@ -21,11 +24,17 @@ from ssi.host.uml.process import become_subreaper
 logger = logging.getLogger(__name__)
 
 
-async def _run(place: ClusterPlace, ready: int, root: int) -> None:
+def _log(place: ClusterPlace, log: Log, member: Member) -> None:
+    """Keep a node's line, in order with the others' even if its clock is skewed."""
+    time_us = max(0, log.time - round(member.faults.skew_s * 1e6))
+    append_log(place, member.number, dataclasses.replace(log, time=time_us))
+
+
+async def _run(place: ClusterPlace, ready: int, root: int) -> int:
     spec = ClusterSpec.from_json(place.spec.read_text())
     async with Switch.running() as switch, asyncio.TaskGroup() as group:
         supervisor = Supervisor(spec, switch, group, root)
-        supervisor.dispatcher.on(Log, lambda log, member: append_log(place, member.number, log))
+        supervisor.dispatcher.on(Log, partial(_log, place))
         control = Control(supervisor)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, supervisor.finished.set)
         watching = [
@@ -38,6 +47,7 @@ async def _run(place: ClusterPlace, ready: int, root: int) -> None:
         supervisor.hosts.close()
         for task in watching:
             task.cancel()
+    return ABANDONED if control.owner.is_abandoned else 0
 
 
 def main(place: ClusterPlace, ready: int, root: int) -> int:
@@ -51,8 +61,7 @@ def main(place: ClusterPlace, ready: int, root: int) -> int:
     become_subreaper()
     raise_file_limit()
     try:
-        asyncio.run(_run(place, ready, root))
+        return asyncio.run(_run(place, ready, root))
     except Exception:
         logger.exception("the supervisor ends")
         return 1
-    return 0

@@ -6,10 +6,11 @@ from __future__ import annotations
 import dataclasses
 import signal
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ssi.common.hostmessages import Membership, PhaseName
+from ssi.common.hostmessages import Membership, NodeFaults, PhaseName
 from ssi.host.cluster.health import Health
 from ssi.host.cluster.streamline import StreamLine
 from ssi.host.far.placement import MAIN
@@ -34,6 +35,9 @@ class Member:
     virtual: VirtualNode
     streams: StreamLine
     host: str = MAIN
+    read_clock: Callable[[], float] = time.monotonic
+    """Omits the cluster's pauses."""
+    faults: NodeFaults = dataclasses.field(default_factory=NodeFaults)
     phase: PhaseName = "booting"
     boot: str = ""
     """The ID of this boot, as the node reports it."""
@@ -83,7 +87,7 @@ class Member:
 
     def explain_trouble(self) -> str:
         """Return what is wrong with the living node, or an empty string."""
-        ailing = self.health.explain(time.monotonic())
+        ailing = self.health.explain(self.read_clock())
         return self.trouble or (ailing and f"{ailing}; see `ssi logs {self.number}`")
 
     def row(self) -> dict[str, Any]:

@@ -44,6 +44,8 @@ class Remove(Request, kind="rm"):
     """Crash nodes."""
 
     nodes: Sequence[NodeNumber]
+    stays: bool | None = None
+    """Whether the supervisor goes on without any node."""
 
 
 class Stop(Request, kind="stop"):
@@ -64,6 +66,38 @@ class Net(Request, kind="net"):
     """Return the network's faults, after replacing them with `faults`, if given."""
 
     faults: dict[str, Any] | None = None
+
+
+class Fault(Request, kind="fault"):
+    """Carry out commands of `ssi fault` as one change; return the faults."""
+
+    commands: Sequence[Sequence[str]]
+
+
+class Pause(Request, kind="pause"):
+    """Pause the cluster, or let it go on."""
+
+    paused: bool
+
+
+class Steer(Request, kind="steer"):
+    """Pauses follow, each with an answer; the cluster goes on when the client ends."""
+
+    debugged: NodeNumber | None = None
+
+
+class Tasks(Request, kind="tasks"):
+    """Return the stacks of a node's ssid."""
+
+    node: NodeNumber
+
+
+class Disown(Request, kind="disown"):
+    """Let the cluster and its running commands outlive the owner."""
+
+
+class Discard(Request, kind="discard"):
+    """End the cluster at once, and delete it."""
 
 
 class Publish(Request, kind="publish"):

@@ -19,6 +19,11 @@ from ssi.host.paths import make_own, runtime_dir, state_dir
 
 FIRST_ID = 10001
 LAST_ID = 19999
+NEW = 0
+"""In place of a cluster's number: the lowest free one."""
+
+ABANDONED = 3
+"""The supervisor's exit status after its owner's end; the guard then deletes the cluster."""
 
 
 class ClusterSpec(Value):
@@ -44,6 +49,18 @@ class ClusterSpec(Value):
     """1: all nodes share a disk; 2: the storage nodes mirror their own disks."""
     cpus: int = 1
     """The CPUs of each node."""
+    data_mib: int = 0
+    """The size of each node's data disk; 0 for none."""
+    volumes: tuple[str, ...] = ()
+    nodes: int = 0
+    hosts: tuple[str, ...] = ()
+    """The nodes and hosts of the start, for `--again`. An older version has noted neither."""
+    project: str = ""
+    """The ssi.toml that the cluster belongs to."""
+    preparation: str = ""
+    """The digest of the packages and the set-up script that the root has got."""
+    owner: int = 0
+    """A process whose end ends and deletes the cluster."""
 
     def to_json(self) -> str:
         """Return the spec in the format of from_json."""
@@ -55,11 +72,9 @@ class ClusterSpec(Value):
         fields: dict[str, Any] = json.loads(text)
         for key in ("kernel", "ramdisk"):
             fields[key] = Path(fields[key])
-        fields["publish"] = tuple(fields["publish"])
         if address := fields.pop("address", None):  # an older version had a single address
             fields["addresses"] = [address]
-        if "addresses" in fields:
-            fields["addresses"] = tuple(fields["addresses"])
+        fields |= {key: tuple(value) for key, value in fields.items() if isinstance(value, list)}
         return cls(**fields)
 
 
@@ -126,6 +141,21 @@ class ClusterPlace:
     def half(self, node: int) -> Path:
         """Return a storage node's disk."""
         return self.root if node == 1 else self.state / f"half_{node}.img"
+
+    @property
+    def snapshots(self) -> Path:
+        return self.state / "snapshots"
+
+    def read_spec(self) -> ClusterSpec | None:
+        """Return the options of the last start; None if there was none, or it is not readable."""
+        try:
+            return ClusterSpec.from_json(self.spec.read_text())
+        except (OSError, ValueError, TypeError, KeyError):
+            return None
+
+    def data(self, node: int) -> Path:
+        """Return a node's data disk."""
+        return self.state / f"data_{node}.img"
 
     def swap(self, node: int) -> Path:
         return self.state / f"swap_{node}"
@@ -214,3 +244,17 @@ def choose_running(cluster: int | None) -> ClusterPlace:
         ids = ", ".join(str(place.id) for place in running)
         raise UsageError(f"several clusters are running: {ids}", hint="name the cluster you mean")
     return running[0]
+
+
+def choose_kept(cluster: int | None) -> ClusterPlace:
+    """Return the given cluster, else the only running one, else the only stopped one."""
+    if cluster is None and list_running():
+        return choose_running(None)
+    kept = [place for place in list_kept() if cluster in {None, place.id} and place.spec.exists()]
+    if not kept:
+        what = f"there is no cluster {cluster}" if cluster else "no cluster is running, or kept"
+        raise SsiError(what, hint="start one with `ssi start`")
+    if len(kept) > 1:
+        ids = ", ".join(str(place.id) for place in kept)
+        raise UsageError(f"several clusters are kept: {ids}", hint="name one with -c")
+    return kept[0]

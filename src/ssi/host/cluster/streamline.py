@@ -36,6 +36,11 @@ class StreamLine:
         self._numbers = itertools.count(1)
         self._running: dict[int, tuple[Line, asyncio.Future[None]]] = {}
         """The client and the end of each command, by its number."""
+        self._spared: set[int] = set()
+
+    def spare(self) -> None:
+        """Let the commands that run now outlive their clients."""
+        self._spared = set(self._running)
 
     def begin(self, mark: bytes) -> None:
         """Start the line: both ends parse the bytes after `mark`."""
@@ -65,7 +70,7 @@ class StreamLine:
         forwarding = asyncio.create_task(self._pass_on(client, number))
         try:
             await asyncio.wait({ended, forwarding}, return_when=asyncio.FIRST_COMPLETED)
-            if not ended.done():
+            if not ended.done() and number not in self._spared:
                 # The client is gone: the command gets SIGHUP, as after a terminal's hangup.
                 self._send(packets.encode_numbers(Kind.SIGNAL, signal.SIGHUP, number=number))
                 forwarding.result()

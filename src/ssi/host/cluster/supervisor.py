@@ -49,6 +49,7 @@ from ssi.host.cluster.journals import Journals
 from ssi.host.cluster.key import read_key
 from ssi.host.cluster.losses import Loss
 from ssi.host.cluster.member import Member
+from ssi.host.cluster.pausing import Pausing
 from ssi.host.cluster.publishing import Publishing
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.starting import Starting
@@ -59,6 +60,7 @@ from ssi.host.net.faults import Faults
 from ssi.host.net.published import CLUSTER, Published, parse_published
 from ssi.host.net.switch import PortKind, Switch
 from ssi.host.net.uplink import NoUplink, uplink_of_node, uplinked, uplinked_on_demand
+from ssi.host.uml.backtrace import log_backtrace
 from ssi.host.uml.node import VirtualNode
 
 logger = logging.getLogger(__name__)
@@ -86,6 +88,7 @@ class Supervisor:
         self.publishing = Publishing(switch, spec.addresses, group)
         self.members: dict[int, Member] = {}
         self.changes = Changes()
+        self.pausing = Pausing(self.hosts, self.members, self.changes)
         self.dispatcher = Dispatcher[[Member], None]()
         """Handles the messages of the host lines."""
         self.losses: dict[int, Loss] = {}
@@ -177,6 +180,11 @@ class Supervisor:
             self.hosts.token_ms = self._fencing.token_ms = self._suspects.token_ms = token_ms
             self._send_all(TokenTime(token_ms))
 
+    @property
+    def is_changing(self) -> bool:
+        """Whether a node starts or stops."""
+        return bool(self._reports) or not all(member.ready for member in self.members.values())
+
     def is_alive(self, member: Member) -> bool:
         """Return whether this boot of a node runs."""
         return self.members.get(member.number) is member
@@ -195,6 +203,7 @@ class Supervisor:
     async def boot(self, node: int, timeout_s: float) -> Member:
         """Start the kernel of `node`; return when it runs."""
         await self._wait_noticed(node, timeout_s)
+        await self.changes.wait_for(lambda: not self.pausing.holders)
         if self._stopping:
             raise SsiError(f"node{node} cannot start: the cluster stops")
         running: asyncio.Future[Member] = asyncio.get_running_loop().create_future()
@@ -224,6 +233,9 @@ class Supervisor:
                     for each in listening:
                         each.cancel()
                 logger.info("node%d ended with status %d", node, status)
+                if virtual.panic:
+                    console = virtual.console.past.decode(errors="replace")
+                    self._group.create_task(log_backtrace(node, console, self.spec.kernel))
         except (OSError, SsiError) as error:
             problem = error if isinstance(error, SsiError) else SsiError(
                 f"node{node} cannot be started: {error}"
@@ -244,10 +256,13 @@ class Supervisor:
         if server := self._exports.find_holder(node):
             self._give_orders()
             timeout_s = 2 * allow_waiting_s(self.hosts.token_ms)
-            if not await self.changes.wait_within(
-                timeout_s, lambda: not self._exports.find_holder(node)
+            until_s = self.hosts.pauses.read_clock() + timeout_s
+            while not await self.changes.wait_within(
+                DRAIN_S, lambda: not self._exports.find_holder(node)
             ):
-                await self.crash([server], f"the node went on serving the root to node{node}")
+                if self.hosts.pauses.read_clock() > until_s:
+                    await self.crash([server], f"the node went on serving the root to node{node}")
+                    return
 
     @contextlib.asynccontextmanager
     async def _uplinked(self, node: int) -> AsyncIterator[None]:
@@ -268,7 +283,8 @@ class Supervisor:
             yield
 
     def _add(self, virtual: VirtualNode) -> Member:
-        member = Member(virtual, StreamLine(virtual), host=self.hosts.name_of(virtual.number))
+        host = self.hosts.name_of(virtual.number)
+        member = Member(virtual, StreamLine(virtual), host, self.hosts.pauses.read_clock)
         self.members[member.number] = member
         self.losses.pop(member.number, None)
         self._arbiter.started(member.number, has_disk=bool(self.hosts.disk_of(member.number)))
@@ -395,7 +411,7 @@ class Supervisor:
             self._give_orders()
         if hello.restarted:
             logger.warning("node%d: its daemon was restarted", member.number)
-            member.health.note_restart(time.monotonic())
+            member.health.note_restart(member.read_clock())
             self.journals.on_lost(member.number)
             member.streams.lose()
             for order in self._arbiter.standing_orders(member.number):
@@ -460,7 +476,7 @@ class Supervisor:
         self.changes.notify()
 
     def _on_heartbeat(self, heartbeat: Heartbeat, member: Member) -> None:
-        member.health.note_heartbeat(heartbeat.failures, time.monotonic())
+        member.health.note_heartbeat(heartbeat.failures, member.read_clock())
 
     def _on_dying(self, dying: Dying, member: Member) -> None:
         """Kill a node that reports a fatal error, so that other nodes need not wait for its end."""

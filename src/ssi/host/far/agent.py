@@ -33,16 +33,18 @@ from ssi.host.far.messages import (
     Sample,
     Sampled,
     SetFaults,
+    SetPaused,
     converse,
     relay,
 )
 from ssi.host.net.faults import Faults
-from ssi.host.net.switch import PortKind, Switch
+from ssi.host.net.switch import Network, PortKind, Switch
 from ssi.host.probes import try_command
 from ssi.host.uml.cmdline import NodeSpec
 from ssi.host.uml.console import BEHIND
 from ssi.host.uml.cpus import Cpus
 from ssi.host.uml.node import VirtualNode, run_node
+from ssi.host.uml.pauses import Pauses
 from ssi.host.uml.process import send_kill
 
 
@@ -57,12 +59,14 @@ class Agent:
         self._directory = directory
         self._group = group
         self._nodes: dict[int, VirtualNode] = {}
+        self._pauses = Pauses()
         self._pieces: list[bytes] = []
         self._requests = Dispatcher[[], Awaitable[Message | None]]()
         self._requests.on(Check, self._check)
         self._requests.on(Keep, self._keep)
         self._requests.on(Open, self._open)
-        self._requests.on(SetFaults, lambda one: self._switch.apply(Faults.from_json(one.faults)))
+        self._requests.on(SetFaults, self._set_faults)
+        self._requests.on(SetPaused, self._set_paused)
         self._requests.on(Boot, self._boot)
         self._others = Dispatcher[[], None]()
         self._others.on(Piece, lambda piece: self._pieces.append(piece.data))
@@ -98,6 +102,16 @@ class Agent:
                 node.console.type(message.data)
             case Data():
                 getattr(node, message.channel).write(message.data)
+
+    async def _set_faults(self, request: SetFaults) -> None:
+        await self._switch.apply(Faults.from_json(request.faults), Network(request.network))
+
+    async def _set_paused(self, request: SetPaused) -> None:
+        if request.paused:
+            kernels = [node.process.group for node in self._nodes.values()]
+            await self._pauses.begin(kernels, guarded=request.guarded)
+        else:
+            self._pauses.end()
 
     async def _check(self, request: Check) -> Message:
         self._pieces.clear()
@@ -149,6 +163,7 @@ class Agent:
                 root=None, swap=Path(f"/proc/self/fd/{swap.fileno()}"),
                 memory_mib=order.memory_mib, umid=order.umid, uml_dir=self._directory,
                 guarded=order.guarded, cpus=order.cpus, turns=self._cpus.turns, extra=order.extra,
+                pauses=self._pauses.file,
             )  # fmt: skip
             network = await self._switch.attach(order.node)
             stack.push_async_callback(self._switch.detach, order.node)

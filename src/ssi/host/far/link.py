@@ -31,12 +31,13 @@ from ssi.host.far.messages import (
     Piece,
     Sampled,
     SetFaults,
+    SetPaused,
     converse,
 )
 from ssi.host.far.proxy import Proxy
 from ssi.host.far.ssh import Session, log_in
 from ssi.host.net.faults import Faults
-from ssi.host.net.switch import Switch, SwitchLost
+from ssi.host.net.switch import Network, Switch, SwitchLost
 from ssi.host.uml.node import VirtualNode, wrap_socket
 
 logger = logging.getLogger(__name__)
@@ -100,7 +101,8 @@ class FarHost:
             await self._switch.attach_trunk(self.trunk, fd, fd)
             self._switch.followers.append(self._set_faults)
             try:
-                await self._switch.repeat_faults()
+                for network in Network:
+                    await self._switch.repeat_faults(network)
                 self.cpus = wire.get_int(answer, "cpus", 1, 2**16)
                 self._changes.notify()
                 status = await session.process.wait()
@@ -139,9 +141,15 @@ class FarHost:
         wire.raise_error(answer := await self._answers[-1])
         return answer
 
-    async def _set_faults(self, faults: Faults) -> None:
+    async def _set_faults(self, faults: Faults, network: Network) -> None:
         with contextlib.suppress(SsiError):  # the host is lost with its switch
-            await self._ask(SetFaults(faults.to_json()))
+            await self._ask(SetFaults(faults.to_json(), network))
+
+    async def set_paused(self, *, paused: bool, guarded: bool) -> None:
+        """Stop or continue the host's kernels, if it has any."""
+        if self.cpus:
+            with contextlib.suppress(NodeLost):
+                await self._ask(SetPaused(paused, guarded))
 
     async def prepare(self, nodes: int, files: Files, notify: Callable[[str], None]) -> None:
         """Wait until the host is fit to boot so many more nodes from these files."""

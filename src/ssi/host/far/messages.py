@@ -54,6 +54,14 @@ class SetFaults(Tagged, kind="faults"):
     """Replace the switch's faults."""
 
     faults: dict[str, Any]
+    network: int
+
+
+class SetPaused(Tagged, kind="paused"):
+    """Stop or continue all kernels, and their clock."""
+
+    paused: bool
+    guarded: bool
 
 
 class Boot(Tagged, kind="boot"):

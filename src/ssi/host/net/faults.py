@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Annotated, Any, Self
 
 from ssi.common import wire
@@ -45,6 +45,10 @@ class Faults(wire.Value):
     def with_link(self, pair: Pair, **change: int) -> Self:
         """Return the faults with `change` on `pair` (both directions); ALL: on all pairs."""
         pairs = {*self.links, ALL} if pair == ALL else {pair, pair[::-1]}
+        return self.with_pairs(pairs, **change)
+
+    def with_pairs(self, pairs: Collection[Pair], **change: int) -> Self:
+        """Return the faults with `change` from the first to the second node of each pair."""
         links = {each: dataclasses.replace(self.link(each), **change) for each in pairs}
         merged = {**self.links, **links}
         default = merged.get(ALL, LinkFault())
@@ -82,6 +86,8 @@ def parse_faults(arguments: Sequence[str], faults: Faults) -> Faults:
     match list(arguments):
         case ["partition", *groups] if groups:
             return Faults(check_groups([*map(parse_nodes, groups)]), faults.links)
+        case ["cut", sender, receiver]:
+            return faults.with_pairs([parse_pair([sender, receiver])], drop_ppm=PPM)
         case ["drop", *where, amount]:
             return faults.with_link(parse_pair(where), drop_ppm=parse_drop(amount))
         case ["delay", *where, time]:
@@ -91,7 +97,7 @@ def parse_faults(arguments: Sequence[str], faults: Faults) -> Faults:
             return Faults()
     raise UsageError(
         f"{' '.join(arguments)!r} is no fault of a network",
-        hint="partition 1,2 3 · drop 1 2 10% · delay all 50ms±10ms · heal · show",
+        hint="partition 1,2 3 · cut 1 2 · drop 1 2 10% · delay all 50ms±10ms · heal · show",
     )
 
 

@@ -55,6 +55,13 @@ class PortKind(enum.IntEnum):
     TRUNK_IN = 4
 
 
+class Network(enum.IntEnum):
+    """The networks on the nodes' wires."""
+
+    INTERCONNECT = 0
+    TEST = 1
+
+
 class Port(Value):
     """A port of the switch."""
 
@@ -95,11 +102,11 @@ class Switch:
         self._changes = Changes()
         self._lost: SwitchLost | None = None
         self._ports: set[Port] = set()
-        self._faults = Faults()
+        self._faults = dict.fromkeys(Network, Faults())
         self._drafting = asyncio.Lock()
         self.apart: set[int] = set()
         """The nodes that reach no other node, whatever the faults."""
-        self.followers: list[Callable[[Faults], Awaitable[None]]] = []
+        self.followers: list[Callable[[Faults, Network], Awaitable[None]]] = []
         """Each gives the faults to the switch of a far host."""
 
     @classmethod
@@ -199,18 +206,21 @@ class Switch:
         """Send a frame to `node`, if the node has a port. The network's faults do not apply."""
         await self._ask(_SEND, Port(PortKind.NODE, node), frame=frame)
 
-    async def apply(self, faults: Faults) -> None:
-        """Replace the current faults with `faults`, all at once."""
-        self._faults = faults
-        await self.repeat_faults()
+    async def apply(self, faults: Faults, network: Network = Network.INTERCONNECT) -> None:
+        """Replace the current faults of a network with `faults`, all at once."""
+        self._faults[network] = faults
+        await self.repeat_faults(network)
 
-    async def repeat_faults(self) -> None:
-        """Give the current faults to this switch and its followers."""
+    async def repeat_faults(self, network: Network = Network.INTERCONNECT) -> None:
+        """Give a network's current faults to this switch and its followers."""
         async with self._drafting:
-            sides = [group - self.apart for group in self._faults.groups]
-            groups = *filter(None, sides), *(frozenset({node}) for node in self.apart)
-            faults = Faults(groups, self._faults.links)
-            await asyncio.gather(*(send(faults) for send in (*self.followers, self._send_faults)))
+            faults = self._faults[network]
+            if network is Network.INTERCONNECT:
+                sides = [group - self.apart for group in faults.groups]
+                groups = *filter(None, sides), *(frozenset({node}) for node in self.apart)
+                faults = Faults(groups, faults.links)
+            senders = *self.followers, self._send_faults
+            await asyncio.gather(*(send(faults, network) for send in senders))
 
     @contextlib.asynccontextmanager
     async def keeping_apart(self, nodes: Collection[int]) -> AsyncIterator[None]:
@@ -223,7 +233,7 @@ class Switch:
             self.apart.difference_update(nodes)
             await self.repeat_faults()
 
-    async def _send_faults(self, faults: Faults) -> None:
+    async def _send_faults(self, faults: Faults, network: Network) -> None:
         nowhere = Port(PortKind.NODE, 0)
         await self._ask(_CLEAR, nowhere)
         for number, group in enumerate(faults.groups, start=1):
@@ -233,7 +243,7 @@ class Switch:
         for (sender, receiver), fault in sorted(faults.links.items()):
             values = receiver, fault.drop_ppm, fault.delay_us, fault.jitter_us
             await self._ask(_LINK, Port(PortKind.NODE, sender), *values)
-        await self._ask(_COMMIT, nowhere)
+        await self._ask(_COMMIT, nowhere, network)
 
     async def stats(self) -> dict[Port, PortStats]:
         """Return the counters of each port."""

@@ -29,6 +29,9 @@ class NodeSpec(Value):
     cpus: int = 1
     turns: int | None = None
     """The descriptor of Cpus.turns."""
+    pauses: int | None = None
+    """The descriptor of Pauses.file."""
+    data: Path | None = None
     extra: tuple[str, ...] = ()
 
 
@@ -53,6 +56,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         f"mem={spec.memory_mib}M",
         *[f"ncpus={spec.cpus}"] * (spec.cpus > 1),
         *[f"turns={spec.turns}"] * (spec.turns is not None),
+        *[f"pauses={spec.pauses}"] * (spec.pauses is not None),
         # Unique for each run: with a stale name UML silently takes a random one.
         f"umid={spec.umid}",
         f"uml_dir={spec.uml_dir}",
@@ -60,6 +64,7 @@ def uml_argv(spec: NodeSpec, wires: NodeWires) -> list[str]:
         # c: several nodes write to the disk; DLM coordinates their writes.
         *([f"ubd0c={spec.root}"] if spec.root else []),
         f"ubd1={spec.swap}",
+        *([f"ubd2={spec.data}", "ssi.data=/dev/ubdc"] if spec.data else []),
         wire_argument(spec.node, wires.network),
         "con=null", "con0=" + ",".join(f"fd:{end}" for end in wires.console),
         "ssl=null", f"ssl0=fd:{wires.line}", f"ssl1=fd:{wires.fence}",

@@ -52,6 +52,7 @@ class Cpus:
         self._next = itertools.cycle(self._all)
         self._nodes: dict[int, int] = {}
         """Node numbers by process group."""
+        self._servers: dict[int, tuple[int, ...]] = {}
         self.turns = os.memfd_create("turns")
         """The file in which the kernels queue for their turns."""
         weakref.finalize(self, os.close, self.turns)
@@ -63,16 +64,23 @@ class Cpus:
         os.pwrite(self.turns, (TURN_NS * is_crowded).to_bytes(4, "little"), 0)
 
     @contextlib.contextmanager
-    def binding(self, node: int, group: int) -> Iterator[None]:
-        """Bind a node's process group to CPUs for its life: its own, while there are enough."""
-        self._nodes[group] = node
+    def binding(self, node: int, group: int, *servers: int) -> Iterator[None]:
+        """Bind a node's process group to CPUs for its life: its own, while there are enough.
+
+        The groups `servers` take turns with the node, too, and so share its CPUs.
+        """
+        self._nodes[group], self._servers[group] = node, servers
         try:
             self._set_turn()
-            _pin(group, set(itertools.islice(self._next, self._each)))
+            self._bind(group, set(itertools.islice(self._next, self._each)))
             yield
         finally:
-            del self._nodes[group]
+            del self._nodes[group], self._servers[group]
             self._set_turn()
+
+    def _bind(self, group: int, cpus: set[int]) -> None:
+        for one in group, *self._servers[group]:
+            _pin(one, cpus)
 
     async def watch(self) -> None:
         """Rebind nodes from overloaded to idle CPUs, until cancelled."""
@@ -90,7 +98,7 @@ class Cpus:
             })  # fmt: skip
             if group:
                 logger.info("node%d goes to CPU %d of the host", self._nodes[group], free)
-                _pin(group, {free})
+                self._bind(group, {free})
                 used = {}
 
     def _read_used(self, cpus: set[int]) -> dict[int, float]:

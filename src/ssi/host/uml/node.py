@@ -93,11 +93,11 @@ async def run_node(
         spec = dataclasses.replace(
             spec, ramdisk=links.name(spec.ramdisk, "ramdisk"), swap=links.name(spec.swap, "swap"),
             root=links.name(spec.root, "root") if spec.root else None,
+            data=links.name(spec.data, "data") if spec.data else None,
         )  # fmt: skip
         log = stack.enter_context(uml_log.open("ab"))
         inherited = [*wires.console, wires.line, wires.fence, wires.streams, wires.network, held]
-        if spec.turns is not None:
-            inherited.append(spec.turns)
+        inherited += [fd for fd in (spec.turns, spec.pauses) if fd is not None]
         process = await UmlProcess.start(uml_argv(spec, wires), pass_fds=inherited, log=log)
         theirs.close()  # only the kernel holds its ends from now on
         sample = partial(read_activity, process.group)

@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi fault`: faults for the software under test, which the cluster itself survives.
+
+On the test network, where node N has the address 192.168.60.N:
+  partition 1 2,3     frames pass only inside a group; the rest is one more
+  cut 1 2             lose all frames from node 1 to node 2, but none back
+  drop 1 2 10%        lose frames between two nodes, both ways (or: drop all 10%)
+  delay all 50ms±10ms
+On one node, until it ends:
+  pause 2, resume 2   freeze the programs that run on the node
+  skew 2 -30s         set its date apart from the cluster's (0: no skew)
+  disk 2 fail         its disk of `ssi start --data` fails (or: slow 50ms, ok)
+heal                  no faults any more
+show                  print the current faults
+"""
+
+from __future__ import annotations
+
+import argparse
+
+from ssi.cli import net
+from ssi.cli.output import print_json, print_line
+from ssi.host.cluster.client import ask
+from ssi.host.cluster.faults import Injected
+from ssi.host.cluster.requests import Fault
+from ssi.host.cluster.spec import choose_running
+
+add_arguments = net.add_arguments
+
+
+def run(args: argparse.Namespace) -> int:
+    """Change or show the faults."""
+    words = net.read_words(args, "fault")
+    commands = [] if words == ["show"] else [words]
+    if commands:
+        Injected().after(words)  # a usage error needs no running cluster
+    answer = ask(choose_running(args.cluster), Fault(commands))
+    if args.json:
+        print_json({key: answer[key] for key in ("network", "nodes")})
+    else:
+        print_line("\n".join(answer["faults"]) or "no faults")
+    return 0

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi gdb`: debug a node's kernel, with symbols and source lines.
+
+The whole cluster and its clocks stand still whenever gdb has stopped the kernel. `quit` lets the
+node go on. The words after -- are for gdb.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+from pathlib import Path
+
+from ssi.cli.progress import reporting
+from ssi.cli.request import cluster_option, require_node
+from ssi.common import wire
+from ssi.common.errors import SsiError
+from ssi.common.nodes import parse_node
+from ssi.host.build.kernel import fetch_sources
+from ssi.host.cluster.client import ask
+from ssi.host.cluster.direct import connect
+from ssi.host.cluster.requests import Status, Steer
+from ssi.host.cluster.spec import ClusterPlace, choose_running
+from ssi.host.far.placement import MAIN
+from ssi.host.paths import TOP
+from ssi.host.probes import try_command
+from ssi.host.uml.backtrace import symbols_of
+
+SCRIPT = TOP / "src/ssi/host/uml/kernel.gdb"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    cluster_option(parser)
+    parser.add_argument("--sources", action="store_true",
+                        help="download the sources of a package's kernel")  # fmt: skip
+    parser.add_argument("node", metavar="NODE", type=parse_node)
+    parser.add_argument("words", metavar="-- OPTION", nargs=argparse.REMAINDER)
+
+
+def _find_kernel(place: ClusterPlace, node: int) -> tuple[int, Path]:
+    """Return the process and the file of a node's kernel."""
+    require_node(place, node)
+    [row] = (row for row in ask(place, Status())["nodes"] if row["node"] == node)
+    if row.get("host", MAIN) != MAIN:
+        raise SsiError(f"node{node} runs on {row['host']}; gdb needs a node of this host")
+    kernel = Path(f"/proc/{row['pid']}/exe").readlink()
+    if not kernel.exists():
+        raise SsiError(f"the kernel of node{node} has been replaced", hint="boot the node again")
+    return row["pid"], kernel
+
+
+def run(args: argparse.Namespace) -> int:
+    """Become gdb."""
+    place = choose_running(args.cluster)
+    pid, kernel = _find_kernel(place, args.node)
+    if try_command("gdb", "-nx", "-batch", "-ex", "python pass"):
+        raise SsiError("gdb is missing, or lacks Python", hint="apt-get install gdb")
+    argv = ["gdb", "-q", "-e", str(kernel), "-s", str(symbols_of(kernel)), "-x", str(SCRIPT)]
+    if args.sources:
+        with reporting() as report:
+            argv += ["-d", str(fetch_sources(report))]
+    argv += ["-ex", f"attach {pid}", *args.words[args.words[:1] == ["--"] :]]
+    with connect(place.control) as control:
+        control.sendall(wire.encode(Steer(args.node).dump()))
+        wire.raise_error(wire.decode(control.recv(wire.MAX_LINE)))
+        control.set_inheritable(True)
+        os.execvpe("gdb", argv, {**os.environ, "SSI_CONTROL": str(control.fileno())})

@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The options of `ssi start` that come from the last start, or from ssi.toml."""
+
+from __future__ import annotations
+
+import argparse
+import shlex
+from pathlib import Path
+from typing import Any
+
+from ssi.common.addresses import CLUSTER_ADDRESS
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
+from ssi.host.cluster.spec import FIRST_ID, NEW, ClusterPlace, ClusterSpec, list_kept, list_running
+from ssi.host.paths import cache_dir
+from ssi.host.project import NAME, Project, read_project
+
+SWAP_MB = 64
+
+
+def choose_token(nodes: int) -> int:
+    """Return the default token time of a cluster, in milliseconds."""
+    return max(TOKEN_MS, nodes * TOKEN_EACH_MS)
+
+
+def _list_options(spec: ClusterSpec) -> dict[str, Any]:
+    """Return the options that give `spec`, by their names in the parser."""
+    built = cache_dir().resolve()
+    images = {"kernel": spec.kernel, "initrd": spec.ramdisk}
+    return {
+        "nodes": str(spec.nodes) if spec.nodes else None,
+        "memory": f"{spec.memory_mib}M", "swap": f"{spec.swap_mib}M", "cpus": str(spec.cpus),
+        "token": None if spec.token_ms == choose_token(spec.nodes) else str(spec.token_ms),
+        "disks": spec.disks, "guarded": spec.guarded, "hosts": ",".join(spec.hosts) or None,
+        "data": f"{spec.data_mib}M" if spec.data_mib else None, "address": [*spec.addresses],
+        "publish": [*spec.publish], "volume": [*spec.volumes],
+        **{name: path for name, path in images.items() if not path.is_relative_to(built)},
+    }  # fmt: skip
+
+
+def render_settings(spec: ClusterSpec) -> str:
+    """Return the arguments of `ssi start` that give `spec`, without the usual ones."""
+    usual = {"swap": f"{SWAP_MB}M", "cpus": "1", "disks": 1, "address": [CLUSTER_ADDRESS]}
+    words = []
+    for name, value in _list_options(spec).items():
+        if value and value != usual.get(name):
+            for one in value if isinstance(value, list) else [value]:
+                words += [f"--{name}"] * (name != "nodes") + [str(one)] * (one is not True)
+    return shlex.join(words)
+
+
+def _choose_cluster(args: argparse.Namespace, project: Project | None) -> int:
+    """Return the number of the cluster to start; a project has a cluster of its own."""
+    if args.new or args.cluster:
+        return NEW if args.new else int(args.cluster)
+    specs = {place: place.read_spec() for place in list_kept()}
+    file = str(project.file) if project else ""
+    fitting = [
+        at.id for at, spec in specs.items() if spec and (spec.project, spec.owner) == (file, 0)
+    ]
+    if args.again and not project:
+        stopped = sorted(place.id for place in specs.keys() - set(list_running()))
+        if len(stopped) > 1:
+            ids = ", ".join(map(str, stopped))
+            raise UsageError(f"several clusters are stopped: {ids}", hint="name one with -c")
+        return min(stopped, default=FIRST_ID)
+    if project:
+        return min(fitting, default=NEW)
+    first = specs.get(ClusterPlace(FIRST_ID))
+    if first and FIRST_ID not in fitting and args.fresh:
+        raise UsageError(
+            f"cluster {FIRST_ID} belongs to {first.project or 'a test'}",
+            hint=f"say `--new`, or `-c {FIRST_ID}` to discard its root",
+        )
+    return FIRST_ID
+
+
+def complete(args: argparse.Namespace) -> tuple[Project | None, ClusterSpec | None]:
+    """Fill in the cluster and the missing options; return the project and the last start's spec."""
+    file = args.file or (Path(NAME) if Path(NAME).exists() and not args.no_file else None)
+    project = read_project(file) if file else None
+    args.cluster = _choose_cluster(args, project)
+    last = ClusterPlace(args.cluster).read_spec()
+    options = project.options if project else {}
+    if args.again:
+        if not last:
+            raise SsiError(
+                "there is no earlier start to repeat", hint="`ssi ls` lists the clusters"
+            )
+        options = _list_options(last)
+    for name, value in options.items():
+        if not getattr(args, name):
+            setattr(args, name, value)
+    return project, last

@@ -1,0 +1,26 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`ssi tasks`: show where each task and thread of a node's ssid waits, also if the root hangs."""
+
+from __future__ import annotations
+
+import argparse
+
+from ssi.cli.output import print_line
+from ssi.cli.request import cluster_option
+from ssi.common.nodes import parse_node
+from ssi.common.textfile import make_printable
+from ssi.host.cluster.client import ask
+from ssi.host.cluster.requests import Tasks
+from ssi.host.cluster.spec import choose_running
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    cluster_option(parser)
+    parser.add_argument("node", metavar="NODE", type=parse_node)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Print the stacks."""
+    for line in ask(choose_running(args.cluster), Tasks(args.node))["text"].splitlines():
+        print_line(make_printable(line))
+    return 0

@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Debian's virtiofsd with its libraries, for any host: Debian 12 has none that runs as a user."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from ssi.host.build.apt import Apt, find_mirror, unpack_deb
+from ssi.host.build.options import Report
+from ssi.host.build.plan import Artifact, remove
+
+SUITE = "trixie"
+LOADER = "ld-linux-x86-64.so.2"
+LIBRARIES = {
+    "libc6": f"{LOADER} libc.so.6 libm.so.6", "libcap-ng0": "libcap-ng.so.0",
+    "libgcc-s1": "libgcc_s.so.1", "libseccomp2": "libseccomp.so.2",
+}  # fmt: skip
+
+
+def _build(work: Path, report: Report) -> Path:
+    report.step("download virtiofsd, which serves volumes")
+    apt, tree = Apt(work / "apt", find_mirror()), work / "tree"
+    apt.update([SUITE], report)
+    VIRTIOFSD.path.parent.mkdir(parents=True, exist_ok=True)
+    for package in (*LIBRARIES, "virtiofsd"):
+        unpack_deb(apt.download(apt.newest(package), work), tree)
+        for name in LIBRARIES.get(package, "").split():
+            remove(VIRTIOFSD.path.with_name(name))  # a running virtiofsd keeps the old file
+            shutil.copy(tree / "usr/lib/x86_64-linux-gnu" / name, VIRTIOFSD.path.parent)
+    remove(work / "apt")
+    return tree / "usr/libexec/virtiofsd"
+
+
+VIRTIOFSD = Artifact("virtiofsd", "virtiofsd/virtiofsd", {"suite": SUITE, **LIBRARIES}, _build)
+
+
+def virtiofsd_argv() -> list[str]:
+    """Return the command that runs virtiofsd with its own libraries."""
+    program = VIRTIOFSD.path
+    return [str(program.with_name(LOADER)), "--library-path", "$ORIGIN", str(program)]

@@ -1,0 +1,33 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The owner of a temporary cluster: a test that is killed cannot remove its cluster itself."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+
+
+class Owner:
+    """Ends the cluster when a process has ended."""
+
+    def __init__(self, pid: int, finished: asyncio.Event) -> None:
+        """A `pid` of 0 means no owner."""
+        self.pid = pid
+        self._finished = finished
+        self._fd = os.pidfd_open(pid) if pid else None
+        self.is_abandoned = False
+        if self._fd is not None:
+            asyncio.get_running_loop().add_reader(self._fd, self.abandon)
+
+    def abandon(self) -> None:
+        """End the cluster, and have it deleted."""
+        self.forget()
+        self.is_abandoned = True
+        self._finished.set()
+
+    def forget(self) -> None:
+        """Let the cluster outlive the process."""
+        if self._fd is not None:
+            asyncio.get_running_loop().remove_reader(self._fd)
+            os.close(self._fd)
+            self._fd, self.pid = None, 0

@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""ssi.toml: the cluster that a project's tests and experiments need."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import tomllib
+from pathlib import Path
+from typing import Any
+
+from ssi.common.errors import SsiError, UsageError
+from ssi.common.nodes import MAX_NODE
+from ssi.common.sizes import parse_number
+from ssi.common.textfile import read_text
+from ssi.common.wire import Value
+from ssi.host.config import parse_data, parse_setting
+from ssi.host.net.published import parse_published
+from ssi.host.volume import parse_volume
+
+NAME = "ssi.toml"
+SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup"
+LISTS = "packages", "inputs", "volumes", "ports"
+
+
+class Project(Value):
+    """A file's settings."""
+
+    file: Path
+    options: dict[str, Any]
+    """The options of `ssi start`, by their names in its parser."""
+    packages: tuple[str, ...]
+    setup: str
+    """The text of the set-up script."""
+    digest: str
+    """Changes with all that shapes the prepared root; empty if the plain root will do."""
+
+
+def _check_shapes(table: dict[str, Any]) -> None:
+    for key, value in table.items():
+        if key not in (*SINGLE, *LISTS):
+            raise UsageError(f"unknown key {key!r}", hint=f"known are {', '.join(SINGLE + LISTS)}")
+        items = value if isinstance(value, list) else [value]
+        is_plain = all(type(item) in {str, int} and "\0" not in str(item) for item in items)
+        if not is_plain or (key in LISTS) != isinstance(value, list):
+            shape = 'a list, such as ["a", "b"]' if key in LISTS else "a string or a whole number"
+            raise UsageError(f"{key} must be {shape}")
+
+
+def _parse(file: Path) -> Project:
+    table, base = tomllib.loads(read_text(file)), file.parent
+    _check_shapes(table)
+    single = {key: str(table[key]) for key in SINGLE if key in table}
+    packages, inputs, volumes, ports = ([*map(str, table.get(key, ()))] for key in LISTS)
+    parse_number(single.get("nodes", "1"), "nodes", 1, MAX_NODE)
+    parse_data(single.get("data"))
+    for key in "memory", "swap", "cpus":
+        parse_setting(key.upper(), single.get(key), key)
+    for port in ports:
+        parse_published(port)
+    for package in packages:
+        if not re.fullmatch(r"[a-z0-9][\w.+:=~/-]*", package, re.ASCII):
+            raise UsageError(f"{package!r} is no name of a package")
+    setup = read_text(base / single.pop("setup")) if "setup" in single else ""
+    mounted = [parse_volume(text, base) for text in volumes]
+    shaping = sorted(packages), setup, [(base / name).read_bytes() for name in inputs]
+    # The script may read the volumes.
+    digest = hashlib.sha256(ascii((shaping, setup and [*map(str, mounted)])).encode()).hexdigest()
+    options = {**single, "publish": ports, "volume": [*map(str, mounted)]}
+    return Project(file, options, tuple(packages), setup, digest if packages or setup else "")
+
+
+def read_project(file: Path) -> Project:
+    """Return the settings in `file`, or raise an SsiError that names the file."""
+    try:
+        return _parse(file.absolute().parent.resolve() / file.name)
+    except OSError as error:
+        raise SsiError(f"{file}: {error.filename} cannot be read: {error.strerror}") from error
+    except (tomllib.TOMLDecodeError, UsageError) as error:
+        raise UsageError(f"{file}: {error}", hint=getattr(error, "hint", None)) from error

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Pauses of all kernels of a cluster on this host, which their clocks omit (uml-pause.patch)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import mmap
+import os
+import signal
+import time
+import weakref
+from collections.abc import Collection
+
+from ssi.common.errors import TimedOut
+from ssi.host.uml.process import read_proc
+
+STOP_S = 10.0
+
+
+def _is_stopped(kernel: int) -> bool:
+    """Return whether no thread of a kernel runs; one of them writes to the disks."""
+    with contextlib.suppress(OSError):
+        threads = os.listdir(f"/proc/{kernel}/task")
+        stats = (read_proc(kernel, f"task/{thread}/stat") for thread in threads)
+        return all(stat.rpartition(") ")[2][:1] in "TtZX" for stat in stats)
+    return True
+
+
+class Pauses:
+    """Stops and continues kernels, and keeps the clock that they read."""
+
+    def __init__(self) -> None:
+        self.file = os.memfd_create("pauses")
+        weakref.finalize(self, os.close, self.file)
+        os.ftruncate(self.file, 8)
+        self._shared = memoryview(mmap.mmap(self.file, 8)).cast("q")
+        self._stopped: list[int] = []
+
+    def _read_ns(self) -> int:
+        shared = self._shared[0]
+        return -shared if shared < 0 else time.monotonic_ns() - shared
+
+    def read_clock(self) -> float:
+        """Return the monotonic time without the pauses, in seconds."""
+        return self._read_ns() / 1e9
+
+    def _signal(self, number: int) -> None:
+        for target in self._stopped:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(target, number)
+
+    async def begin(self, kernels: Collection[int], *, guarded: bool) -> None:
+        """Stop the clock and these kernels; raises TimedOut."""
+        # A guarded kernel traces its processes, and would take their SIGSTOP for a bug.
+        self._stopped = [kernel if guarded else -kernel for kernel in kernels]
+        self._signal(signal.SIGSTOP)
+        self._shared[0] = -self._read_ns()
+        until = time.monotonic() + STOP_S
+        while not all(map(_is_stopped, kernels)):
+            if time.monotonic() > until:
+                raise TimedOut(f"a kernel has not stopped in {STOP_S:.0f} s; is the disk busy?")
+            await asyncio.sleep(0.002)
+
+    def end(self) -> None:
+        """Let the clock and the kernels go on."""
+        self._shared[0] = time.monotonic_ns() - self._read_ns()
+        self._signal(signal.SIGCONT)
+        self._stopped = []

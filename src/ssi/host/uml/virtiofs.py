@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The virtiofsd that serves one volume to one node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import socket
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import IO
+
+from ssi.host.probes import try_command
+from ssi.host.uml.process import UmlProcess
+from ssi.host.volume import Volume
+
+_VIRTIO_FS = 26
+
+
+@functools.cache
+def _choose_sandbox() -> str:
+    """Many containers allow no namespaces. virtiofsd follows no link without them, either."""
+    return "none" if try_command("unshare", "-Urmnpf", "--mount-proc", "true") else "namespace"
+
+
+def _list_options(volume: Volume, number: int) -> list[str]:
+    options = [
+        f"--shared-dir={volume.source}", f"--tag=host{number}", f"--sandbox={_choose_sandbox()}",
+        # With any cache, a node would miss changes of the host and of the other nodes.
+        "--cache=never", "--inode-file-handles=never", "--no-announce-submounts",
+        "--log-level=error", *["--readonly"] * volume.read_only,
+    ]  # fmt: skip
+    for kind, own in ("uid", os.getuid()), ("gid", os.getgid()):
+        maps = f"squash-guest:0:{own}:{2**32 - 1}", f"host:{own}:0:1"
+        options += [f"--translate-{kind}={one}" for one in maps]
+    return options
+
+
+@contextlib.asynccontextmanager
+async def serving(
+    virtiofsd: Sequence[str], volume: Volume, number: int, path: Path, log: IO[bytes]
+) -> AsyncIterator[tuple[int, str]]:
+    """Serve a volume at the socket `path`; yields the server's PID and the kernel's parameter."""
+    with socket.create_server(os.fspath(path), family=socket.AF_UNIX) as listener:
+        process = await asyncio.create_subprocess_exec(
+            *virtiofsd, f"--fd={listener.fileno()}", *_list_options(volume, number),
+            stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
+            pass_fds=[listener.fileno()], start_new_session=True,
+        )  # fmt: skip
+    try:
+        yield process.pid, f"virtio_uml.device={path}:{_VIRTIO_FS}"
+    finally:
+        # A dead node's last write must be over before its locks are free.
+        await UmlProcess(process).kill()
+        path.unlink(missing_ok=True)

@@ -1,0 +1,265 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A cluster that lasts for a `with` block."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any, ClassVar, Self
+
+from ssi.common.errors import NodeLost, SsiError
+from ssi.common.logline import now_us, render_time
+from ssi.common.wire import Message
+from ssi.host.cluster.direct import talking
+from ssi.host.cluster.requests import Discard, Disown, Fault, Remove, Request, Status
+from ssi.host.disk import try_lock
+from ssi.host.paths import state_dir
+from ssi.testing.command import run_ssi
+from ssi.testing.job import Job, render_tail
+from ssi.testing.node import Node
+from ssi.testing.waiting import wait_until
+
+DATA = "1G"
+_OF_NODE = frozenset({"pause", "resume", "skew", "disk"})
+
+# The host's proxies may have a password, which must not reach the root's disk. Some packages need
+# a directory that the root leaves out.
+_INSTALL = """
+export DEBIAN_FRONTEND=noninteractive APT_CONFIG=$(mktemp -p /dev)
+trap 'rm $APT_CONFIG' EXIT
+cat >$APT_CONFIG
+mkdir -p /usr/share/man/man1
+apt-get -qq update
+apt-get -qq --no-install-recommends -o Dpkg::Options::=--force-confold install -- "$@"
+"""
+
+
+def _number(node: Node | int) -> int:
+    return node if isinstance(node, int) else node.number
+
+
+def _name_pair(nodes: Sequence[Node]) -> list[str]:
+    return [str(_number(node)) for node in nodes] or ["all"]
+
+
+class Cluster:
+    """A new cluster. It ends with the block, or else with this process, and leaves nothing."""
+
+    running: ClassVar[list[Cluster]] = []
+    """The clusters of this process."""
+    on_failure: ClassVar[list[Callable[[Cluster], None]]] = []
+    """Each is called before a cluster ends whose block has raised an error."""
+
+    def __init__(  # noqa: PLR0913
+        self, nodes: int | None = None, *, memory: int | str | None = None,
+        data: int | str | None = None, volumes: Sequence[str] = (), ports: Sequence[str] = (),
+        file: str | os.PathLike[str] | None = None, wait: bool = False, options: Sequence[str] = (),
+    ) -> None:  # fmt: skip
+        """The arguments are options of `ssi start`, and win over `file`, by default ./ssi.toml.
+
+        Sizes are in MiB or have a unit. `data` is 1G by default; `options` has further words.
+        """
+        from ssi.host.project import NAME, read_project  # noqa: PLC0415 - each pytest loads this file
+
+        project = Path(file or NAME)
+        if data is None and not (project.exists() and "data" in read_project(project).options):
+            data = DATA
+        given = [("memory", memory), ("data", data), ("file", file)]
+        given += [*(("volume", one) for one in volumes), *(("publish", one) for one in ports)]
+        self._words = [str(nodes)] * (nodes is not None)
+        self._words += [f"--{name}={value}" for name, value in given if value is not None]
+        self._words += options
+        self._waits = wait
+        self.number = 0
+        """The cluster's number, for `ssi … -c NUMBER`."""
+        self.nodes: list[Node] = []
+        """The nodes of the start and those booted later, also while they are down."""
+        self.jobs: list[Job] = []
+        self._events: list[str] = []
+        self._faults: dict[object, Sequence[str]] = {}
+        self._injecting = threading.Lock()
+        self._is_kept = False
+
+    # -- the cluster's life ----------------------------------------------------------------------
+
+    def __enter__(self) -> Self:
+        __tracebackhide__ = True
+        if self.number:
+            raise RuntimeError("a Cluster starts only once")
+        always = "--new", "--console=none", "--json", f"--owner={os.getpid()}"
+        started = json.loads(self.command("start", *always, *self._words))
+        self.number = started["id"]
+        self.nodes = [self.node(number) for number in started["nodes"]]
+        self.running.append(self)
+        with contextlib.ExitStack() as undo:
+            undo.push(self)
+            if self._waits:
+                self.wait_for_services()
+            undo.pop_all()
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        try:
+            if error and not isinstance(error, KeyboardInterrupt | GeneratorExit):
+                for callback in self.on_failure:
+                    callback(self)
+        finally:
+            if not self._is_kept:
+                self._discard()
+            self.running.remove(self)
+            for job in self.jobs:
+                job.hang_up()
+
+    def _discard(self) -> None:
+        with contextlib.suppress(FileNotFoundError), (self.directory / "lock").open() as lock:
+            with contextlib.suppress(NodeLost):
+                self._ask(Discard())
+            wait_until(lambda: try_lock(lock), f"cluster {self.number} ends")
+            # Another cluster may have got the number already. A stopped one still has this lock.
+            if os.fstat(lock.fileno()).st_nlink:
+                lock.close()
+                self.command("clean", "--kept", str(self.number))
+
+    def keep(self) -> None:
+        """Let the cluster and its jobs run on after the block and after this process."""
+        self._is_kept = True
+        with contextlib.suppress(NodeLost):
+            self._ask(Disown())
+
+    @property
+    def directory(self) -> Path:
+        """The host's directory with the cluster's disks and logs."""
+        return state_dir() / str(self.number)
+
+    @property
+    def control(self) -> Path:
+        """The supervisor's socket."""
+        if self not in self.running and not self._is_kept:
+            raise NodeLost("the cluster runs only inside its `with` block")
+        return self.directory / "run/control"
+
+    def command(self, *words: str) -> str:
+        """Run ``ssi WORDS`` on the host, and return its output; raises SsiError."""
+        __tracebackhide__ = True
+        return run_ssi(*words)
+
+    def _ask(self, request: Request) -> Message:
+        with talking(self.control) as ask:
+            return ask(request)
+
+    # -- nodes -----------------------------------------------------------------------------------
+
+    def node(self, number: int) -> Node:
+        """Return the node with this number, from 1; it need not be up."""
+        return Node(self, number)
+
+    def status(self) -> dict[int, dict[str, Any]]:
+        """Return the nodes that run, by their numbers, as `ssi ls --json` describes them."""
+        return {row["node"]: row for row in self._ask(Status())["nodes"]}
+
+    def crash(self, *nodes: Node | int) -> None:
+        """Cut the power of these nodes at once. The cluster may be left without any node."""
+        self._ask(Remove(numbers := [*map(_number, nodes)], stays=True))
+        self._note("crash", *numbers)
+
+    def boot(self, *nodes: Node | int) -> None:
+        """Boot these nodes at once; return when they are up."""
+        with self._injecting:
+            self._forget_dead()
+        numbers = [*map(_number, nodes)]
+        self.command("add", "--console=none", str(self.number), *map(str, numbers))
+        self.nodes += [node for node in map(self.node, numbers) if node not in self.nodes]
+        self._note("boot", *numbers)
+
+    def wait_for_services(self) -> None:
+        """Wait until the enabled services have started; raises CommandFailed if one has failed."""
+        script = "systemctl is-system-running --wait || ! systemctl --failed"
+        self.node(min(self.status())).run("sh", "-c", script)
+
+    def install(self, *packages: str, node: Node | None = None) -> None:
+        """Install Debian's packages for all nodes. The packages of ssi.toml are cached instead."""
+        from ssi.host.build.apt import read_acquire_options  # noqa: PLC0415 - as above
+
+        proxies = "".join(f"{line}\n" for line in read_acquire_options())
+        argv = "sh", "-ec", _INSTALL, "install", *packages
+        node = node or self.node(min(self.status()))
+        done = node.run(*argv, input=proxies, env={"SSI_PROC": ""}, timeout=None, check=False)
+        if done.returncode:
+            tail = render_tail(done.stdout, done.stderr)
+            raise SsiError(f"{', '.join(packages)} cannot be installed:{tail}")
+
+    def snapshot(self, name: str) -> None:
+        """Save the root and the data disks."""
+        self.command("snapshot", "save", name, "--force", "-c", str(self.number))
+
+    def restore(self, name: str) -> None:
+        """Boot the nodes of the start from a snapshot; all jobs and faults end."""
+        self.command("snapshot", "restore", name, "--force", "-c", str(self.number))
+        self._faults.clear()
+        self._note("restore", name)
+
+    # -- faults ----------------------------------------------------------------------------------
+
+    def partition(self, *groups: Iterable[Node]) -> AbstractContextManager[None]:
+        """Split the test network during the block; the nodes in no group are one more group."""
+        sides = (",".join(str(_number(node)) for node in group) for group in groups)
+        return self.fault("partition", *sides)
+
+    def cut(self, sender: Node, receiver: Node) -> AbstractContextManager[None]:
+        """Lose all packets from `sender` to `receiver` during the block, but none back."""
+        return self.fault("cut", *_name_pair([sender, receiver]))
+
+    def drop(self, *pair: Node, percent: float) -> AbstractContextManager[None]:
+        """Lose some of the packets between two nodes, or between all, during the block."""
+        return self.fault("drop", *_name_pair(pair), f"{round(percent, 4):g}%")
+
+    def delay(self, *pair: Node, seconds: float, jitter: float = 0) -> AbstractContextManager[None]:
+        """Delay each packet between two nodes, or between all, during the block."""
+        delay = f"{round(seconds * 1000, 3):g}ms±{round(jitter * 1000, 3):g}ms"
+        return self.fault("delay", *_name_pair(pair), delay)
+
+    @contextlib.contextmanager
+    def fault(self, *words: str) -> Iterator[None]:
+        """Have the fault ``ssi fault WORDS`` during the block. Blocks may nest and overlap."""
+        with self._injecting:
+            self._ask(Fault([words]))
+            self._faults[key := object()] = words
+            self._note(*words)
+        try:
+            yield
+        finally:
+            with self._injecting:
+                self._faults.pop(key, None)
+                self._forget_dead()
+                self._ask(Fault([["heal"], *self._faults.values()]))
+                self._note("end of", *words)
+
+    def _forget_dead(self) -> None:
+        up = {name for node in self.status() for name in (str(node), f"node{node}")}
+        self._faults = {
+            key: words for key, words in self._faults.items()
+            if words[0] not in _OF_NODE or words[1] in up
+        }  # fmt: skip
+
+    def _note(self, *words: object) -> None:
+        now = render_time(now_us())
+        self._events.append(" ".join(map(str, (now, *words))))
+
+    def report(self) -> dict[str, str]:
+        """Return the faults with their times, the jobs' last output, and the last of each log."""
+        jobs = (
+            f"{job} ({'runs' if job.returncode is None else f'status {job.returncode}'})"
+            + render_tail(job.stdout, job.stderr)
+            for job in self.jobs
+        )
+        logs = (
+            log.stem + render_tail(log.read_text(errors="replace"))
+            for log in sorted(self.directory.glob("log/*.log"))
+        )
+        parts = {"faults": self._events, "jobs": jobs, "logs": logs}
+        return {name: "\n".join(lines) or "none" for name, lines in parts.items()}

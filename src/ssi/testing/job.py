@@ -1,0 +1,175 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A command that runs in a node, while a thread collects its output."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shlex
+import signal
+import socket
+import subprocess
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+
+from ssi.common import packets, wire
+from ssi.common.errors import NodeLost, SsiError
+from ssi.common.packets import Kind, Packet, Used
+from ssi.host.cluster.direct import connect
+from ssi.host.cluster.remote import Answers
+from ssi.host.cluster.requests import Exec
+from ssi.testing.waiting import WAIT_S
+
+TAIL_LINES = 30
+
+
+def render_tail(*outputs: str) -> str:
+    """Return the last lines of each output, indented, each behind a newline."""
+    lines = (line for output in outputs for line in output.splitlines()[-TAIL_LINES:])
+    return "".join(f"\n    {line[:500]}" for line in lines)
+
+
+class CommandFailed(subprocess.CalledProcessError):
+    """A command has ended with another status than 0; the message has its last output."""
+
+    def __str__(self) -> str:
+        tail = render_tail(self.stdout, self.stderr)
+        return f"`{shlex.join(self.cmd):.200}` has ended with status {self.returncode}{tail}"
+
+
+class Job:
+    """A running command, as `Node.spawn` returns it. Any thread may call its methods."""
+
+    def __init__(
+        self, control: Path, node: int, args: Sequence[str], *, prefix: Sequence[str] = (),
+        ramdisk: bool = False,
+    ) -> None:  # fmt: skip
+        self.node = node
+        self.args = list(args)
+        self.returncode: int | None = None
+        """The exit status as a shell gives it (128 + N after signal N); 69 if the node was lost."""
+        self.error: SsiError | None = None
+        """Why the command has no status of its own."""
+        self._outputs = {Kind.STDOUT: bytearray(), Kind.STDERR: bytearray()}
+        self._input = bytearray()
+        self._ends_input = False
+        self._credit = packets.WINDOW
+        self._changed = threading.Condition()
+        if not args or any("\0" in word for word in (*prefix, *args)):
+            raise ValueError("the command is empty, or has a null character")
+        run = packets.encode_run([*prefix, *args], {"ramdisk": ramdisk, "counted": False})
+        self._connection = connect(control)
+        self._send(wire.encode(Exec(node).dump()) + run)
+        threading.Thread(target=self._follow, daemon=True).start()
+
+    def __str__(self) -> str:
+        return f"node{self.node}: {shlex.join(self.args):.200}"
+
+    @property
+    def stdout(self) -> str:
+        """The standard output so far."""
+        return self._outputs[Kind.STDOUT].decode(errors="replace")
+
+    @property
+    def stderr(self) -> str:
+        """The standard error so far."""
+        return self._outputs[Kind.STDERR].decode(errors="replace")
+
+    def write(self, data: str | bytes, *, close: bool = False) -> None:
+        """Give the command input without waiting; with `close`, its input ends there."""
+        with self._changed:
+            self._input += data.encode() if isinstance(data, str) else data
+            self._ends_input |= close
+            self._feed()
+
+    def poll(self) -> int | None:
+        """Return the exit status, or None while the command runs."""
+        return self.returncode
+
+    def wait(self, timeout: float | None = WAIT_S) -> int:
+        """Wait for the end, and return the exit status; raises subprocess.TimeoutExpired."""
+        with self._changed:
+            self._changed.wait_for(lambda: self.returncode is not None, timeout)
+        if self.returncode is None:
+            raise subprocess.TimeoutExpired(self.args, timeout or 0, self.stdout, self.stderr)
+        return self.returncode
+
+    def wait_for_output(self, pattern: str, *, timeout: float = WAIT_S) -> re.Match[str]:
+        """Wait for a regular expression in either output; raises TimeoutError, or EOFError."""
+        __tracebackhide__ = True
+
+        def search() -> re.Match[str] | None:
+            return re.search(pattern, self.stdout, re.M) or re.search(pattern, self.stderr, re.M)
+
+        with self._changed:
+            self._changed.wait_for(lambda: self.returncode is not None or search(), timeout)
+        if found := search():
+            return found
+        tail = render_tail(self.stdout, self.stderr)
+        if self.returncode is None:
+            raise TimeoutError(f"{self} has not printed {pattern!r} in {timeout:g} s{tail}")
+        raise EOFError(f"{self} has ended with status {self.returncode} before {pattern!r}{tail}")
+
+    def send_signal(self, number: int) -> None:
+        """Send a signal to the command's process group, unless the command has ended."""
+        self._send(packets.encode_numbers(Kind.SIGNAL, number))
+
+    def terminate(self) -> None:
+        """Send SIGTERM."""
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Send SIGKILL."""
+        self.send_signal(signal.SIGKILL)
+
+    def hang_up(self) -> None:
+        """Stop listening; a command that still runs gets SIGHUP."""
+        with self._changed, contextlib.suppress(OSError):
+            self._connection.shutdown(socket.SHUT_RDWR)
+
+    def _send(self, data: bytes) -> None:
+        with self._changed, contextlib.suppress(ConnectionError):  # the thread reports the loss
+            if self.returncode is None:
+                self._connection.sendall(data)
+
+    def _feed(self) -> None:
+        while chunk := bytes(self._input[: min(self._credit, packets.CHUNK)]):
+            del self._input[: len(chunk)]
+            self._credit -= len(chunk)
+            self._send(Packet(Kind.STDIN, 0, chunk).encode())
+        if self._ends_input and not self._input:
+            self._ends_input = False
+            self._send(Packet(Kind.STDIN, 0, b"").encode())
+
+    def _receive(self) -> wire.Message:
+        """Take the command's packets; return the last one's message."""
+        answers, used = Answers(), {kind: Used(kind, self._send) for kind in self._outputs}
+        while True:
+            for packet in answers.feed(self._connection.recv(packets.CHUNK)):
+                if packet.kind is Kind.ENDED:
+                    return wire.decode(packet.data)
+                with self._changed:
+                    if packet.kind is Kind.CREDIT:
+                        self._credit += packets.parse_numbers(packet)[1]
+                        self._feed()
+                    elif packet.kind in used:
+                        self._outputs[packet.kind] += packet.data
+                        used[packet.kind].add(len(packet.data))
+                        self._changed.notify_all()
+
+    def _follow(self) -> None:
+        try:
+            wire.raise_error(ended := self._receive())
+            status, why = ended["status"], ended["why"]
+            if status is None:
+                raise SsiError(why)
+        except (SsiError, OSError) as error:
+            self.error = error if isinstance(error, SsiError) else NodeLost(str(error))
+            status, why = self.error.exit_status, str(error)
+        with self._changed:
+            self._connection.close()
+            if why:
+                self._outputs[Kind.STDERR] += f"ssi: {why}\n".encode(errors="replace")
+            self.returncode = status
+            self._changed.notify_all()

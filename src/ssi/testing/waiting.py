@@ -1,0 +1,25 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Waits with deadlines."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+WAIT_S = 60.0
+
+
+def wait_until(check: Callable[[], T | None], what: str = "", *, timeout: float = WAIT_S) -> T:
+    """Poll until `check` returns something true, and return that; raises TimeoutError."""
+    __tracebackhide__ = True
+    began = time.monotonic()
+    while not (result := check()):
+        waited_s = time.monotonic() - began
+        if waited_s >= timeout:
+            raise TimeoutError(f"not within {timeout:g} s: {what or 'the condition holds'}")
+        # Each look takes CPU time from the work that is awaited.
+        time.sleep(min(0.1 + waited_s / 20, 1))
+    return result
