@@ -24,6 +24,10 @@ class Usage(Record):
     """Bytes a second, read and written."""
     network: Natural
     """Bytes a second, received and sent."""
+    root_free_kib: Natural = 0
+    root_total_kib: Natural = 0
+    is_recovering: bool = False
+    """Whether the root waits for the recovery of a dead node's locks and journal."""
 
 
 class Node(Record):
@@ -48,6 +52,19 @@ class Process(Record):
     memory_kib: Natural
     pinned: bool
     command: str
+    lineage: Natural = 0
+    ports: Sequence[str] = ()
+    """Where the process listens, such as 80/tcp."""
+
+
+class Service(Record):
+    """A unit, an entry of inittab.ssi or a program of keepalive; its processes have its lineage."""
+
+    name: str
+    lineage: Natural
+    state: str
+    nodes: Sequence[NodeNumber] = ()
+    """The nodes that have started it."""
 
 
 class Sample(Record):
@@ -57,3 +74,4 @@ class Sample(Record):
     init_node: Natural = 0
     nodes: Sequence[Node] = ()
     processes: Sequence[Process] = ()
+    services: Sequence[Service] = ()

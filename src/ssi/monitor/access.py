@@ -10,6 +10,7 @@ import dataclasses
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 from ssi.common.errors import SsiError
 from ssi.common.nodes import NodeNumber
@@ -34,6 +35,9 @@ class HostFacts(Record):
     faults: Sequence[str]
     hosts: Mapping[NodeNumber, str] = dataclasses.field(default_factory=dict)
     """Empty unless the cluster has several hosts."""
+    networks: Mapping[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
+    """The faults of each network, as `ssi net --json` has them."""
+    paused: str = ""
 
 
 class Access(abc.ABC):
@@ -54,7 +58,7 @@ class Access(abc.ABC):
 
     @abc.abstractmethod
     async def control(self, verb: str, *arguments: str) -> None:
-        """Do the work of `ssi add`, `ssi rm` or `ssi net`."""
+        """Do the work of `ssi add`, `ssi rm`, `ssi net` or `ssi fault`."""
 
     async def ask(self, *argv: str) -> str:
         """Run a command in a node; return its output."""

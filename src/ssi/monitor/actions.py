@@ -85,6 +85,7 @@ async def _explain(access: Access, pid: str) -> str:
 async def _act_on_nodes(access: Access, action: Action) -> str:
     if action.verb is Verb.HEAL:
         await access.control("net", "heal")
+        await access.control("fault", "heal")
         return "The network has no faults."
     node = parse_node(action.word)
     match action.verb:

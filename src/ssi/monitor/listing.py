@@ -88,13 +88,31 @@ def summarize(picture: Picture) -> str:
     """Return the state of the cluster in a line."""
     if picture.contact is Contact.ENDED:
         return picture.trouble
+    if picture.host and picture.host.paused:
+        return picture.host.paused
     if picture.contact is Contact.WAITING:
         return f"not current: {make_printable(picture.trouble)}"
     up, count = len(picture.members), len(picture.sample.processes)
+    free = picture.history.points[-1].free if picture.history.points else 0
+    is_known = any(one.usage and one.usage.root_total_kib for one in picture.sample.nodes)
     return (
         f"view {picture.sample.view}, {up} node{'s' * (up != 1)} up, "
         f"{count} process{'es' * (count != 1)}"
-    )
+    ) + f", root {render_bytes(free)} free" * is_known
+
+
+def explain_recovery(picture: Picture) -> str:
+    """Return a line about a recovery that is under way, or an empty string."""
+    nodes = picture.sample.nodes
+    dead = [
+        one.node for one in nodes
+        if one.state in {"KCLEANUP", "UCLEANUP"}
+        or (one.state == "UP" and not picture.runs(one.node))
+    ]  # fmt: skip
+    if dead:
+        return f"Recovering from the loss of node {fold_nodes(dead)}: files may have to wait"
+    is_recovering = any(one.usage and one.usage.is_recovering for one in nodes)
+    return "Recovering the root's locks: files may have to wait" if is_recovering else ""
 
 
 def list_nodes(picture: Picture) -> Iterator[NodeRow]:
@@ -157,7 +175,7 @@ def list_processes(picture: Picture, choice: Choice) -> list[ProcessRow]:
         return all(word in names or word in one.command.lower() for word in words)
 
     # Two nodes may report a process that moves between their answers.
-    unique = {one.pid: one for one in picture.sample.processes}
+    unique = {one.pid: one for one in picture.sample.processes if picture.runs(one.node)}
     chosen = sorted(filter(matches, unique.values()), key=_KEYS[choice.order])
     return [
         ProcessRow(one, user_of(one), render_bytes(one.memory_kib << 10), depth)

@@ -8,6 +8,7 @@ import collections
 import contextlib
 import enum
 import itertools
+import time
 from collections.abc import Callable, Sequence
 
 from ssi.common import wire
@@ -18,6 +19,7 @@ from ssi.common.samples import EVERY_S, Sample
 from ssi.common.textfile import parse_users
 from ssi.common.wire import Message
 from ssi.monitor.access import Access, ClusterEnded, HostFacts
+from ssi.monitor.history import History
 
 FEED = ("/usr/lib/ssi/command", "api-feed")
 
@@ -45,6 +47,7 @@ class Picture:
         self.trouble = "connecting"
         """The reason why the contact is not LIVE."""
         self.sample = Sample()
+        self.history = History()
         self.host: HostFacts | None = None
         self.events = collections.deque[Event](maxlen=REMEMBERED)
         self.users = {0: "root"}
@@ -61,7 +64,11 @@ class Picture:
     @property
     def members(self) -> list[int]:
         """The nodes that are up."""
-        return [node.node for node in self.sample.nodes if node.state == "UP"]
+        return [one.node for one in self.sample.nodes if one.state == "UP" and self.runs(one.node)]
+
+    def runs(self, node: int) -> bool:
+        """Return False if the host knows that a node is dead; the sample may be older."""
+        return not self.host or node in self.host.phases
 
     @property
     def own_node(self) -> int:
@@ -110,6 +117,7 @@ class Picture:
                 self.on_event(event)
         if "sample" in line:
             self.sample = wire.get(line, "sample", Sample)
+            self.history.add(time.time(), self.sample)
         self._set_contact(Contact.LIVE, "")
 
     def _set_contact(self, contact: Contact, trouble: str) -> None:

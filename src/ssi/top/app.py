@@ -18,6 +18,7 @@ from ssi.monitor.access import Access
 from ssi.monitor.actions import Action, Verb, perform
 from ssi.monitor.listing import Choice, Order, find_absent
 from ssi.monitor.picture import Picture
+from ssi.monitor.services import list_services
 from ssi.monitor.tour import STEPS, Tour
 from ssi.top import texts
 from ssi.top.screen import Screen
@@ -27,6 +28,7 @@ DRAW_S = 0.05
 
 MAX_LINE = 1000
 
+PANELS = {"?": "help", "h": "help", "v": "services", "g": "graphs", "esc": ""}
 CHOOSING = frozenset({"up", "down", "page up", "page down", "home", "end"})
 
 
@@ -47,12 +49,14 @@ class App:
         self._picture.on_event = lambda event: self._screen.recent.append(str(event))
         self._choice = Choice()
         self._tour = Tour() if tour else None
-        self._shows_help = False
+        self._panel = ""
+        """The panel that covers the tour's."""
         self._question: _Question | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._keys: dict[str, Callable[[], None]] = {
-            "q": self._end, "?": self._toggle_help, "h": self._toggle_help,
+            **{key: partial(self._toggle_panel, name) for key, name in PANELS.items()},
+            "q": self._end,
             "s": self._sort, "t": self._toggle_tree, "/": self._filter, "N": self._turn_nodes,
             "m": partial(self._act, Verb.MOVE, "Move process {} to node:"),
             "k": partial(self._act, Verb.SIGNAL, "Signal for process {} [TERM]:", "TERM"),
@@ -101,12 +105,21 @@ class App:
 
     async def _draw(self, main: urwid.MainLoop) -> None:
         while True:
-            page = texts.render_page(self._tour.show(self._picture)) if self._tour else ""
-            panel = texts.HELP if self._shows_help else page
-            self._screen.show(self._picture, self._choice, panel, main.screen.get_cols_rows()[1])
+            columns, rows = main.screen.get_cols_rows()
+            self._screen.show(self._picture, self._choice, self._render_panel(columns, rows), rows)
             main.draw_screen()
             await self._picture.changes.wait()
             await asyncio.sleep(DRAW_S)
+
+    def _render_panel(self, columns: int, rows: int) -> texts.Markup:
+        match self._panel:
+            case "help":
+                return texts.HELP
+            case "services":
+                return texts.render_services(list_services(self._picture), rows // 3)
+            case "graphs":
+                return texts.render_graphs(list(self._picture.history.points), columns)
+        return texts.render_page(self._tour.show(self._picture)) if self._tour else ""
 
     # -- keys ------------------------------------------------------------------------------------
 
@@ -135,8 +148,8 @@ class App:
         self._screen.ask(self._question.field)
         self._screen.show_message("Enter confirms, Esc cancels.")
 
-    def _toggle_help(self) -> None:
-        self._shows_help = not self._shows_help
+    def _toggle_panel(self, name: str) -> None:
+        self._panel = "" if self._panel == name else name
 
     def _toggle_tree(self) -> None:
         self._choice.tree = not self._choice.tree
@@ -152,7 +165,7 @@ class App:
         self._ask("Filter (empty for all):", partial(setattr, self._choice, "search"))
 
     def _toggle_tour(self) -> None:
-        self._tour = None if self._tour else Tour()
+        self._tour, self._panel = None if self._tour else Tour(), ""
 
     def _step(self, by: int) -> None:
         if self._tour:

@@ -14,6 +14,7 @@ from ssi.monitor.listing import (
     Choice,
     NodeRow,
     ProcessRow,
+    explain_recovery,
     group_nodes,
     list_nodes,
     list_processes,
@@ -64,8 +65,8 @@ class Screen:
         self.node_page = 0
         self.has_chosen = False
         """Until the user chooses a process, the list stays at its first line."""
-        self._title, self._nodes, self._heads, self._recent = (Label() for _ in range(4))
-        self._panel, self._message = Label("space"), Label("space")
+        self._nodes, self._heads, self._recent = (Label() for _ in range(3))
+        self._title, self._panel, self._message = (Label("space") for _ in range(3))
         self._keys = urwid.AttrMap(urwid.Text(texts.KEYS, wrap="clip"), "title")
         self._lines = urwid.SimpleFocusListWalker([])
         self.frame = urwid.Frame(
@@ -82,7 +83,8 @@ class Screen:
     def show(self, picture: Picture, choice: Choice, panel: Markup, rows: int) -> None:
         """Show the picture in a terminal of so many rows."""
         faults = picture.host.faults if picture.host else ()
-        self._title.show("; ".join([f"{picture.access.name}: {summarize(picture)}", *faults]))
+        lines = f"{picture.access.name}: {summarize(picture)}", explain_recovery(picture)
+        self._title.show("\n".join(filter(None, (*lines, "; ".join(faults)[:MAX_MESSAGE]))))
         self._show_nodes(list(list_nodes(picture)), max(1, rows // 4))
         self._heads.show(texts.render_heads(choice))
         self._show_processes(list_processes(picture, choice))

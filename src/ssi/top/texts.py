@@ -3,10 +3,14 @@
 
 from __future__ import annotations
 
+import dataclasses
+import locale
 from collections.abc import Sequence
 from typing import Any
 
-from ssi.monitor.listing import Choice, NodeGroup, NodeRow, ProcessRow
+from ssi.monitor.history import Point
+from ssi.monitor.listing import Choice, NodeGroup, NodeRow, ProcessRow, render_bytes
+from ssi.monitor.services import ServiceRow
 from ssi.monitor.tour import Page
 
 Markup = Any
@@ -31,7 +35,8 @@ p  pin or unpin the process          t  show parents and children as a tree
 w  say why the process cannot move   r  run a command, and show its output
 a  add a node (host only)            N  show the next nodes of a large cluster
 c  crash a node (host only)          T  begin or end the guided tour
-q  quit                              ?  close this help
+v  show the services and ports       g  show graphs of the last minutes
+q  quit                              ?  close this help (or Esc)
 NODE runs a process, HOME started it. P behind the state means pinned."""
 
 HOW = {
@@ -45,6 +50,11 @@ HOW = {
 
 _NODE = "{:8}{:8}{:>5} {:15} {:>9} {:>7} {:>7}  {}"
 _PROCESS = "{:>7} {:>5} {:>4} {:8.8} {:2} {:>4} {:>7}  {}"
+_GRAPHS = {
+    "cpu": ("CPU", "%"), "memory": ("memory", ""), "disk": ("disk", "/s"),
+    "network": ("network", "/s"), "free": ("root free", ""),
+}  # fmt: skip
+_LEVELS = "▁▂▃▄▅▆▇" if locale.getencoding() == "UTF-8" else "_.-=*#"
 _BAR = 8
 _WIDTH = 81
 """A narrow terminal, and the space that the last group of a line does not need."""
@@ -110,3 +120,32 @@ def render_page(page: Page) -> Markup:
         return [title, ("good", "Done. "), page.lesson]
     command = [("head", f"\n  {page.command}")] if page.command else []
     return [title, f"{page.task} {HOW[page.how]}", *command]
+
+
+def render_services(rows: Sequence[ServiceRow], height: int) -> Markup:
+    """Return the first rows of the services."""
+    line = "{:32.32} {:12} {:8} {}".format
+    more = f"  ({len(rows) - height} more services)" if len(rows) > height else ""
+    return [("head", line("SERVICE", "STATE", "NODES", f"PORTS{more}"))] + [
+        ("bad" if row.state == "failed" else None, "\n" + line(*dataclasses.astuple(row)))
+        for row in rows[:height]
+    ]
+
+
+def render_graphs(points: Sequence[Point], width: int) -> Markup:
+    """Return a line for each figure, with a character for each of the last points."""
+    shown = points[-max(1, width - 28) :]
+    span_s = shown[-1].time - shown[0].time if shown else 0
+    markup: list[Markup] = [
+        ("head", f"{'GRAPH':10}{'NOW':>7} {'MOST':>7}  the last {span_s:.0f} s")
+    ]
+    for name, (title, unit) in _GRAPHS.items() if shown else ():
+        values = [getattr(point, name) for point in shown]
+        top = 100 if unit == "%" else max(*values, 1)
+        bars = "".join(_LEVELS[min(value, top) * (len(_LEVELS) - 1) // top] for value in values)
+        now, most = (
+            f"{one if unit == '%' else render_bytes(one)}{unit}"
+            for one in (values[-1], max(values))
+        )
+        markup += f"\n{title:10}{now:>7} {most:>7}  ", ("good", bars)
+    return markup

@@ -12,6 +12,7 @@ from ssi.host.cluster.access import HostAccess
 from ssi.monitor.listing import (
     Choice,
     ProcessRow,
+    explain_recovery,
     find_absent,
     group_nodes,
     list_nodes,
@@ -19,6 +20,7 @@ from ssi.monitor.listing import (
     summarize,
 )
 from ssi.monitor.picture import Contact, Picture
+from ssi.monitor.services import list_services
 from ssi.monitor.tour import Tour
 from ssi.web.channel import Channel, race
 
@@ -76,6 +78,9 @@ class _Viewer:
         return {
             "name": picture.access.name, "contact": picture.contact, "summary": summarize(picture),
             "faults": picture.host.faults if picture.host else [],
+            "networks": picture.host.networks if picture.host else {},
+            "services": list_services(picture), "recovery": explain_recovery(picture),
+            "point": picture.history.points[-1] if picture.history.points else None,
             "nodes": nodes, "groups": group_nodes(nodes), "absent": find_absent(picture),
             "processes": rows[:MAX_ROWS], "more": max(0, len(rows) - MAX_ROWS),
             "beyond": list(_list_for_cards(rows)), "events": list(picture.events),

@@ -7,6 +7,9 @@ import { changed, on, picture, options } from "./state.js";
 import "./processes.js";
 import "./timeline.js";
 import "./logs.js";
+import "./services.js";
+import "./graphs.js";
+import "./links.js";
 import "./nodes.js";
 import "./tour.js";
 
@@ -49,13 +52,14 @@ function connect() {
 
 on(["options"], () => channel?.send(options));
 
-on(["name", "contact", "summary", "faults"], () => {
+on(["name", "contact", "summary", "faults", "recovery"], () => {
   const isLive = picture.contact === "live";
   document.title = `${picture.name} · ssi`;
   setAttribute(document.body, "data-contact", picture.contact);
   setText(byId("name"), picture.name);
   setText(byId("summary"), isLive ? picture.summary : "");
   setText(byId("trouble"), isLive ? "" : picture.summary);
+  setText(byId("recovery"), picture.recovery);
   setText(byId("faults"), picture.faults.join("; "));
   byId("network").hidden = !picture.faults.length;
   byId("add").disabled = picture.contact === "ended";

@@ -37,7 +37,8 @@ function showProcesses(card, node) {
 function press({ verb, open }, node) {
   if (open) return openTerminal(open, node);
   const isLast = picture.nodes.every((row) => row.node === node || row.state === "down");
-  if (verb === "crash" && isLast && !confirm(`node${node} is the last node. End the cluster?`)) return null;
+  const loss = isLast ? "It is the last node, so the cluster ends." : "Its processes and unsynced writes are lost.";
+  if (verb === "crash" && !confirm(`Crash node${node}? ${loss}`)) return null;
   return act(verb, node);
 }
 

@@ -4,6 +4,7 @@
 export const picture = {
   name: "ssi", contact: "waiting", summary: "connecting", faults: [], nodes: [], absent: 1,
   groups: [], processes: [], beyond: [], more: 0, events: [], page: null,
+  networks: {}, services: [], recovery: "", point: null,
 };
 
 export const options = { choice: { order: "cpu", search: "", tree: false }, tour: null };

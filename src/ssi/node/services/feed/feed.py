@@ -7,22 +7,27 @@ Any node serves the feed of the whole cluster. No node takes samples while no mo
 from __future__ import annotations
 
 import asyncio
+import collections
 import contextlib
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from ssi.common import wire
 from ssi.common.errors import UsageError
-from ssi.common.samples import EVERY_S, Process, Usage
+from ssi.common.samples import EVERY_S, Process, Service, Usage
 from ssi.common.wire import Message, Record
 from ssi.node.base.smallfiles import read_record
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Call, Ics, Request
+from ssi.node.cluster.state.services import Active
+from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.timeline import RecordMove, Timeline
-from ssi.node.cluster.state.view import View
 from ssi.node.migration.space import ProcessSpace
 from ssi.node.services.feed.latest import NO_ANSWER, Answer, Latest
 from ssi.node.services.feed.sampler import Sampler
+from ssi.node.services.init import plan as init
+from ssi.node.services.keepalive import plan as keepalive
+from ssi.node.services.units import plan as units
 from ssi.node.userland import local
 from ssi.node.userland.local import LocalServer, Output
 
@@ -41,9 +46,26 @@ class TakeSample(Request[Figures], kind="sample"):
     """Return the receiver's figures; further processes come as parts."""
 
 
-def _render_sample(view: View, answers: Mapping[int, Answer]) -> Message:
+def _list_services(state: State) -> Iterator[Service]:
+    nodes = collections.defaultdict(list)
+    for report in state.services.list_reports(state.view):
+        if report.state is not Active.INACTIVE and report.unit.endswith((".service", ".socket")):
+            nodes[report.unit, report.state].append(report.node)
+    for (unit, active), some in nodes.items():
+        yield Service(unit, units.lineage_of(unit), active, some)
+    for entry in state.init.entries:
+        if entry.action == "respawn":
+            yield Service(f"{entry.id} (inittab)", init.lineage_of(entry.id), "active")
+    for slot in state.keepalive.slots:
+        some = [slot.node] if slot.node else []
+        yield Service(f"{slot.program} (keepalive)", keepalive.lineage_of(slot), slot.state, some)
+
+
+def _render_sample(state: State, answers: Mapping[int, Answer]) -> Message:
     """Return a Sample; only the monitor checks the nodes' figures."""
+    view = state.view
     return {
+        "services": list(_list_services(state)),
         "view": view.number, "init_node": view.init_node or 0,
         "nodes": [
             {"node": node, "state": view.state_of(node), "usage": answers.get(node, NO_ANSWER)[0]}
@@ -91,7 +113,7 @@ class Feed:
                 if request.argv[1] == "samples":
                     changed = {node for one in events for node in (one.node, one.former)}
                     answers = await latest.collect(state.view.alive, changed)
-                    line["sample"] = _render_sample(state.view, answers)
+                    line["sample"] = _render_sample(state, answers)
                 await output.write(wire.encode(line))
                 await self._wait_news(state.timeline)
         finally:

@@ -11,11 +11,14 @@ from collections.abc import Hashable
 
 from ssi.common.samples import Process, Usage
 from ssi.common.textfile import make_printable
+from ssi.node.base.marks import read_mark
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import PAGES, START, list_pids
 from ssi.node.base.smallfiles import read_record, read_text
 from ssi.node.process.rows import parse_row
+from ssi.node.services.feed.ports import PortOwners
 from ssi.node.services.leveller.measuring import PAGE_KIB, parse_busy, parse_meminfo
+from ssi.node.userland.root import GFS2, SYSROOT
 
 MAX_COMMAND = 256
 SHORTEST_S, LONGEST_S = 1.0, 20.0
@@ -57,6 +60,16 @@ def count_network(devices: str, interface: str) -> int:
     return sum(int(row[1]) + int(row[9]) for row in rows if row[0] == interface)
 
 
+def _read_root() -> tuple[int, int, bool]:
+    """Return the root's free and total KiB, and whether it recovers. This takes no lock."""
+    with contextlib.suppress(OSError):
+        if blocks := [read_record(os.fspath(path)) for path in GFS2.glob("*/lock_module/block")]:
+            disk = os.statvfs(SYSROOT)
+            kib = disk.f_frsize >> 10
+            return disk.f_bavail * kib, disk.f_blocks * kib, "1\n" in blocks
+    return 0, 0, False
+
+
 class Sampler:
     """The sampler of one node, shared by all monitors."""
 
@@ -64,13 +77,15 @@ class Sampler:
         self._node = node
         self._interface = interface
         self._rates = Rates()
+        self._ports = PortOwners()
 
     def sample(self, hidden: set[int], pinned: set[int]) -> tuple[Usage, list[Process]]:
         """Return the figures. Call this in a thread: a process's memory may wait for the root."""
         now_s = time.monotonic()
         self._rates.forget_old(now_s)
         processes = []
-        for pid in set(list_pids()) - hidden:
+        self._ports.update(pids := set(list_pids()) - hidden)
+        for pid in pids:
             with contextlib.suppress(OSError, ValueError, IndexError):  # the process has ended
                 if origin_of(pid) and (process := self._read_process(pid, now_s, pinned)):
                     processes.append(process)
@@ -87,7 +102,7 @@ class Sampler:
         total, free = parse_meminfo(read_record("/proc/meminfo"))
         return Usage(
             round(os.getloadavg()[0], 2), round(100 * busy / passed) if passed else 0,
-            (total - free) << 10, total << 10, round(disk), round(network),
+            (total - free) << 10, total << 10, round(disk), round(network), *_read_root(),
         )  # fmt: skip
 
     def _read_process(self, pid: int, now_s: float, pinned: set[int]) -> Process | None:
@@ -99,8 +114,10 @@ class Sampler:
             return None  # a helper of ssid
         fields = stat.rpartition(")")[2].split()
         cpu = self._rates.update((pid, fields[START]), row.time_s, now_s)
+        mark = read_mark(pid)
         return Process(
             pid, row.ppid, self._node, origin_of(pid), uid, row.state, round(100 * cpu),
             int(fields[PAGES]) * PAGE_KIB, pid in pinned,
-            make_printable(row.command[:MAX_COMMAND]),
+            make_printable(row.command[:MAX_COMMAND]), mark.lineage if mark else 0,
+            self._ports.list_of(pid),
         )  # fmt: skip
