@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 import time
 
-from showing import PROGRAMS, Showing, show
+from showing import PROGRAMS, Showing, read_lines, show
 
 NODES = 3
 DIRECTORY = "/srv/project"
@@ -27,7 +27,7 @@ def build(showing: Showing, shell: str) -> float:
 def play(showing: Showing) -> None:
     """Run the example."""
     showing.title("A program of twelve files")
-    showing.ssi("start", str(NODES), "--new", "-m", "512")
+    showing.start(NODES, "-m", "512")
     showing.install("gcc", "libc6-dev", "make")
     showing.copy(f"{PROGRAMS}/project.py", f"{PROGRAMS}/compilers.py", "1:/srv")
     showing.node(1, "/srv/project.py", DIRECTORY)
@@ -39,7 +39,7 @@ def play(showing: Showing) -> None:
     compilers = showing.begin(2, "/srv/compilers.py")
     together_s = build(showing, "bash-ll")
     showing.finish(compilers)
-    showing.check(len(compilers.lines) == NODES, "each node has run compilers")
+    showing.check(len(read_lines(compilers)) == NODES, "each node has run compilers")
 
     showing.end()
     showing.say(

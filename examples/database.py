@@ -11,7 +11,7 @@ from __future__ import annotations
 import itertools
 import sys
 
-from showing import PROGRAMS, Showing, show
+from showing import PROGRAMS, Showing, read_lines, show
 
 DATA = "/srv/database"
 BEFORE = AFTER = 20
@@ -55,7 +55,7 @@ def sql(showing: Showing, words: str) -> str:
 def begin_server(showing: Showing) -> None:
     """Start a server with an empty table."""
     showing.title("Three nodes with Debian's PostgreSQL, and a database on their root")
-    showing.ssi("start", "3", "--new", "-m", "400")
+    showing.start(3, "-m", "400")
     showing.node(1, "sh", "-c", CONFIGURE)
     showing.install("postgresql")
     showing.node(1, "sh", "-c", MAKE)
@@ -77,21 +77,21 @@ def play(showing: Showing) -> None:
     showing.title("A power failure hits the server's node while a client writes")
     showing.copy(f"{PROGRAMS}/inserts.py", "1:/srv")
     client = showing.begin(3, "/srv/inserts.py", DATA)
-    client.wait_lines(BEFORE)
+    read_lines(client, BEFORE)
     showing.crash(2)
-    client.wait_lines(len(client.lines) + AFTER)
+    read_lines(client, len(read_lines(client)) + AFTER)
     showing.finish(client)
 
     showing.title("Nothing is lost")
     showing.node(3, "spawndaemon", "-L")
-    known = {line.split()[0] for line in client.lines}
+    known = {line.split()[0] for line in read_lines(client)}
     kept = set(sql(showing, "SELECT n FROM t").split())
     showing.check(known <= kept, f"all {len(known)} acknowledged transactions are there")
     servers = showing.node(3, "pgrep", "-fc", f"postgres -D {DATA}")
     showing.check(servers == "1\n", "one server runs in the cluster")
 
     showing.end()
-    times = [float(line.split()[1]) for line in client.lines]
+    times = [float(line.split()[1]) for line in read_lines(client)]
     gap_s = max(after - before for before, after in itertools.pairwise(times))
     showing.say(
         f"\nThe client's longest wait was {gap_s:.1f} s. That took {showing.took_s:.0f} s in all."

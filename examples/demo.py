@@ -62,7 +62,7 @@ def show_crash(showing: Showing) -> None:
 def play(showing: Showing) -> None:
     """Run the example."""
     showing.title("Three Linux kernels boot and become one cluster")
-    showing.ssi("start", "3", "--new")
+    showing.start(3)
     showing.check(showing.members(1) == [1, 2, 3], "all three are members")
 
     showing.title("They share one root")

@@ -26,7 +26,7 @@ def know_heat(cell: int) -> float:
 def play(showing: Showing) -> None:
     """Run the example."""
     showing.title("Three nodes start, and one of them installs MPI for all")
-    showing.ssi("start", "3", "--new", "--memory", "400")
+    showing.start(3, "--memory", "400")
     showing.install("openmpi-bin", "python3-mpi4py")
     showing.copy(f"{PROGRAMS}/agent", f"{PROGRAMS}/heat.py", "1:/srv")
 

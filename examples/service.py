@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 
-from showing import PROGRAMS, Showing, show
+from showing import PROGRAMS, Showing, read_lines, show
 
 LINE = "web:3:respawn:/srv/server.py"
 NODES = "node1", "node2", "node3"
@@ -20,18 +20,20 @@ WATCHES = 3
 def play(showing: Showing) -> None:
     """Run the example."""
     showing.title("One line says that a service runs, once in the cluster")
-    showing.ssi("start", "3", "--new")
+    showing.start(3)
     showing.copy(f"{PROGRAMS}/server.py", f"{PROGRAMS}/client.py", "1:/srv")
     showing.node(1, "sh", "-c", f"echo {LINE} >>/etc/inittab.ssi && sync && telinit q")
     client = showing.begin(WATCHES, "/srv/client.py", *NODES)
-    client.wait_lines(1)
-    showing.check(client.lines[0].startswith("node1 answers"), "it runs on node1, and answers")
+    read_lines(client, 1)
+    showing.check(
+        read_lines(client)[0].startswith("node1 answers"), "it runs on node1, and answers"
+    )
 
     showing.title("A power failure hits the node that has it")
     showing.crash(1)
-    client.wait_lines(2)
+    read_lines(client, 2)
     showing.finish(client)
-    node, _, _, silent_s, _ = client.lines[-1].split()
+    node, _, _, silent_s, _ = read_lines(client)[-1].split()
     showing.check(node == "node2", "it runs on node2, and answers")
 
     showing.end()

@@ -12,7 +12,9 @@ import tempfile
 import zlib
 from pathlib import Path
 
-from showing import PROGRAMS, Job, NotSo, Showing, show
+from showing import PROGRAMS, NotSo, Showing, read_lines, show
+
+from ssi.testing import Job
 
 DIES = 3
 FILES = {"node1", "node2", "node3", "common"}
@@ -34,7 +36,7 @@ def read_records(file: Path) -> dict[str, list[int]]:
 
 def count_written(writer: Job, name: str) -> int:
     """Return how many records `writer` said to have written to the file `name`."""
-    return sum(line.startswith(f"{name} ") for line in writer.lines)
+    return sum(line.startswith(f"{name} ") for line in read_lines(writer))
 
 
 def check_records(showing: Showing, directory: Path, writers: dict[int, Job]) -> None:
@@ -54,19 +56,19 @@ def check_records(showing: Showing, directory: Path, writers: dict[int, Job]) ->
 def play(showing: Showing) -> None:
     """Run the example."""
     showing.title("Three nodes write to files of their own, and by turns to a common one")
-    showing.ssi("start", "3", "--new")
+    showing.start(3)
     showing.node(1, "mkdir", "/srv/records")
     showing.copy(f"{PROGRAMS}/writer.py", "1:/srv")
     writers = {node: showing.begin(node, "/srv/writer.py") for node in (1, 2, 3)}
     for writer in writers.values():
-        writer.wait_lines(2 * RECORDS)
+        read_lines(writer, 2 * RECORDS)
 
     showing.title(f"A power failure hits node{DIES} while it writes")
     showing.crash(DIES)
     # The node died with its locks: wc waits until the death is confirmed and the journal replayed.
     showing.node(1, "wc", "--lines", f"/srv/records/node{DIES}")
     for node in (1, 2):
-        writers[node].wait_lines(len(writers[node].lines) + 2 * RECORDS)
+        read_lines(writers[node], len(read_lines(writers[node])) + 2 * RECORDS)
     for writer in writers.values():
         showing.finish(writer)
     showing.check(True, "the others have gone on writing")
@@ -75,7 +77,7 @@ def play(showing: Showing) -> None:
     with tempfile.TemporaryDirectory() as directory:
         showing.copy("-r", "2:/srv/records", directory)
         check_records(showing, Path(directory) / "records", writers)
-    still_s = max(float(writers[node].lines[-1].split()[3]) for node in (1, 2))
+    still_s = max(float(read_lines(writers[node])[-1].split()[3]) for node in (1, 2))
 
     showing.end()
     showing.say(

@@ -14,6 +14,7 @@ from support.tree import check_tool, list_scripts
 PYTHON = [name for name in ("src", "tests", "bench", "tools", "examples") if (TOP / name).is_dir()]
 SOURCE = [name for name in PYTHON if name != "tests"]
 
+IMPORTED = "src", "tests", "examples", "examples/etcd"
 C_FILES = sorted(NATIVE.glob("**/*.[ch]"))
 
 UNFORMATTED = """
@@ -25,7 +26,6 @@ UNFORMATTED = """
     porter/loop.c porter/peers.c porter/porter.h porter/queues.c
     porter/ramfiles.c porter/relays.c porter/requests.c porter/requests.h porter/snapshots.c
     porter/syscalls.c porter/unix.c porter/unix.h porter/unixfiles.c porter/workers.c
-    switch/switch.c
 """
 """Older files of native/ that clang-format does not check. This list only shrinks."""
 
@@ -46,7 +46,7 @@ def test_ruff_would_format_nothing() -> None:
 
 def test_mypy_finds_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     # The benches import the tests' support.
-    monkeypatch.setenv("MYPYPATH", f"{TOP / 'src'}:{TOP / 'tests'}:{TOP / 'examples'}")
+    monkeypatch.setenv("MYPYPATH", ":".join(str(TOP / name) for name in IMPORTED))
     check_tool("mypy", "--explicit-package-bases", "--no-error-summary", *SOURCE)
 
 

@@ -25,7 +25,7 @@ def run_example(play: str) -> subprocess.CompletedProcess[str]:
     [
         ("showing.check(True, 'all is well')", 0, ""),
         ("showing.check(False, 'all is well')", 1, "it is not so that all is well"),
-        ("showing.ssi('exec', '-c', '1', '1', 'true')", 1, "ssi exec has failed with status"),
+        ("showing.start(0)", 1, "ssi start has failed with status"),
         ("os.kill(os.getpid(), signal.SIGTERM)", 130, "it has cleaned up"),
     ],
 )
