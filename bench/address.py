@@ -14,7 +14,8 @@ import subprocess
 from bench.rows import count_rounds, report
 from bench.setting import running
 from ssi.common.addresses import CLUSTER_ADDRESS, node_address
-from support.clusters import Cluster, run_in_ramdisk, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, run_in_ramdisk
 
 PORT = 8000
 BARE = "192.168.50.210"
@@ -83,7 +84,7 @@ for server in servers:
 
 def balance_alone(cluster: Cluster, director: int) -> None:
     """Set up a second address that no daemon manages."""
-    for node in sorted(cluster.nodes(), key=lambda node: node == director):
+    for node in sorted(cluster.status(), key=lambda node: node == director):
         words = [str(node), str(int(node == director)), *map(str, SERVERS)]
         script = f"python3 - {' '.join(words)} <<'END'\n{BALANCE}\nEND"
         done = run_in_ramdisk(cluster, node, script)
@@ -123,7 +124,7 @@ def main() -> None:
     }
     rates: dict[str, list[float]] = {name: [] for name in names}
     with running(3) as cluster:
-        director = int(next(iter(cluster.nodes().values()))["init_node"])
+        director = int(next(iter(cluster.status().values()))["init_node"])
         servers = [cluster.start_python(node, SERVE, str(PORT)) for node in SERVERS]
         wait_until(lambda: not ask(cluster, CLUSTER_ADDRESS, 0.2)[1], "the address leads there")
         balance_alone(cluster, director)

@@ -65,7 +65,7 @@ def find_own(cluster: Cluster) -> list[int]:
             "3i", control.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
         )[0]
     guard = int(Path(f"/proc/{supervisor}/stat").read_text().rpartition(")")[2].split()[1])
-    nodes = {pid for node in cluster.nodes().values() for pid in group_members(node["pid"])}
+    nodes = {pid for node in cluster.status().values() for pid in group_members(node["pid"])}
     # A node's orphans are the supervisor's children, too.
     children = Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split()
     return [guard, supervisor, *(int(pid) for pid in children if int(pid) not in nodes)]
@@ -112,7 +112,7 @@ def measure(
     cluster: Cluster, monitor: list[int], browser: list[int], seconds: float
 ) -> list[float]:
     """Return the per cent of a core of the cluster with the monitor, and of the browser."""
-    groups = [node["pid"] for node in cluster.nodes().values()]
+    groups = [node["pid"] for node in cluster.status().values()]
     own = find_own(cluster)
     time.sleep(SETTLE_S)
     parts = [*own, *monitor, *(pid for group in groups for pid in group_members(group))], browser
@@ -125,7 +125,7 @@ def measure(
 
 def report_cpu(cluster: Cluster, seconds: float) -> None:
     """Report the CPU time of the nodes themselves, without the supervisor and the switch."""
-    groups = [group_members(node["pid"]) for node in cluster.nodes().values()]
+    groups = [group_members(node["pid"]) for node in cluster.status().values()]
     before = [read_cpu_s(pids) for pids in groups]
     time.sleep(seconds)  # the measured interval
     used = [read_cpu_s(pids) - then for pids, then in zip(groups, before, strict=True)]
@@ -135,7 +135,7 @@ def report_cpu(cluster: Cluster, seconds: float) -> None:
 
 def report_memory(cluster: Cluster) -> None:
     """Report the proportional set sizes, which the host's other programs do not change."""
-    nodes = [sum_pss(group_members(node["pid"])) for node in cluster.nodes().values()]
+    nodes = [sum_pss(group_members(node["pid"])) for node in cluster.status().values()]
     report("idle node, PSS on the host", "MiB", nodes, "its RAM", [NODE_MIB << 20] * len(nodes))
     own = [sum_pss(find_own(cluster))]
     report("supervisor, switch and passt, PSS", "MiB", own, f"the {len(nodes)} nodes", [sum(nodes)])

@@ -75,7 +75,7 @@ def main() -> int:
             gap, missing = wait_running(cluster, min(set(NODES) - {victim}))
             gaps.append(gap)
             lost += len(missing)
-            cluster.add(victim)
+            cluster.boot(victim)
         twice = cluster.run(1, "sh", "-c", f"cat {TWICE} 2>/dev/null || true").splitlines()
     print(
         f"{args.kills} kills of one of three nodes with {PROGRAMS} programs: {lost} lost, "

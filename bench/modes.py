@@ -26,7 +26,7 @@ IN_TABLE = ("system call", "program, start to end")
 
 def let_go(cluster: Cluster) -> None:
     """Let all processes of the node run on every CPU."""
-    for pid in group_members(cluster.nodes()[1]["pid"]):
+    for pid in group_members(cluster.status()[1]["pid"]):
         for thread in os.listdir(f"/proc/{pid}/task"):
             os.sched_setaffinity(int(thread), os.sched_getaffinity(0))
 

@@ -20,7 +20,8 @@ from collections.abc import Callable
 from bench.recovery import NODES, find_pause
 from bench.rows import say
 from bench.setting import running
-from support.clusters import Cluster, stop_corosync, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, stop_corosync
 from support.journal import check_records, start_writers, wait_for_records
 
 OVERLOAD = 10
@@ -41,7 +42,7 @@ def overload(minutes: float) -> None:
 
 def stand_still(cluster: Cluster, for_s: float | None) -> None:
     """Stop the victim's processes on the host, for ever with None."""
-    group = cluster.nodes()[VICTIM]["pid"]
+    group = cluster.status()[VICTIM]["pid"]
     os.killpg(group, signal.SIGSTOP)
     if for_s is not None:
         time.sleep(for_s)
@@ -51,15 +52,15 @@ def stand_still(cluster: Cluster, for_s: float | None) -> None:
 
 def try_fault(cluster: Cluster, name: str, fault: Callable[[], object], *, is_fatal: bool) -> bool:
     """Print the cost of a fault; tell whether the right nodes and all records are left."""
-    cluster.restore(*NODES)
+    cluster.reset(*NODES)
     cluster.run(1, "rm", "-f", "/root/journal")
     writers = start_writers(cluster, NODES)
     wait_for_records(writers, each=20)
     began = time.monotonic()
     fault()
     if is_fatal:
-        wait_until(lambda: VICTIM not in cluster.nodes(), "the victim is dead", timeout_s=120)
-    seen = {node: len(writers[node].records) for node in cluster.nodes()}
+        wait_until(lambda: VICTIM not in cluster.status(), "the victim is dead", timeout=120)
+    seen = {node: len(writers[node].records) for node in cluster.status()}
     wait_for_records(writers, more_than=seen, by=20, nodes=seen)
     length_s, end = max(find_pause(writers[node], began) for node in seen)
     lost, nodes_lost = check_records(cluster, writers, reader=min(seen)), len(NODES) - len(seen)

@@ -16,7 +16,8 @@ from bench.rows import count_rounds, report, say
 from bench.setting import place_of, running
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.requests import Remove
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.journal import Writer, check_records, start_writers, wait_for_records
 
 NODES = (1, 2, 3)
@@ -144,10 +145,10 @@ def measure(cluster: Cluster, case: Case, rounds: int) -> None:
     cluster.run(1, "sh", "-ec", script, given=SERVICE.encode())
     found, boots = [], []
     for number in count_rounds(rounds):
-        victim = case.choose(number, int(cluster.nodes()[1]["init_node"]))
+        victim = case.choose(number, int(cluster.status()[1]["init_node"]))
         found.append(case.crash(cluster, victim))
         began = time.monotonic()
-        cluster.add(victim)
+        cluster.boot(victim)
         boots.append(time.monotonic() - began)
         wait_until(lambda: cluster.sees_all(*NODES), "all see each other")
     for index, event in enumerate(found[0]):

@@ -22,7 +22,8 @@ from ssi.host.cluster.client import ask
 from ssi.host.cluster.requests import Remove
 from ssi.host.uml.cpus import TURN_NS
 from ssi.host.uml.process import group_members
-from support.clusters import Cluster, run_in_ramdisk, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, run_in_ramdisk
 
 SETTLE_S, IDLE_S, SERVICES_S = 15, 16, 1800
 CALLS = 5
@@ -57,7 +58,7 @@ def have_services(cluster: Cluster, count: int) -> bool:
 def measure_idle(cluster: Cluster, count: int) -> Figures:
     """Return the host's cost for each node, with its share of supervisor, switch and passt."""
     time.sleep(SETTLE_S)
-    groups = (group_members(node["pid"]) for node in cluster.nodes().values())
+    groups = (group_members(node["pid"]) for node in cluster.status().values())
     pids = [*find_own(cluster), *(pid for group in groups for pid in group)]
     before = read_cpu_s(pids)
     time.sleep(IDLE_S)  # the measured interval
@@ -86,7 +87,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
     start_s = time_verb(cluster, "start", str(count), "-c", number, "--fresh", *NO_WINDOWS)
     began = time.monotonic() - start_s
     say(f"{count} nodes are up after {start_s:.1f} s")
-    wait_until(lambda: have_services(cluster, count), "all services run", timeout_s=SERVICES_S)
+    wait_until(lambda: have_services(cluster, count), "all services run", timeout=SERVICES_S)
     figures = {
         ("start, per node", "s"): start_s / count,
         ("start and all services, per node", "s"): (time.monotonic() - began) / count,
@@ -104,7 +105,7 @@ def measure(cluster: Cluster, count: int) -> Figures:
     ask(place_of(cluster), Remove([count]))
     time_way(cluster, "/root", ("bash", WRITE))
     figures["crash, until the next write", "s"] = time.monotonic() - began
-    if len(cluster.nodes()) != count - 1:
+    if len(cluster.status()) != count - 1:
         raise SystemExit(cluster.ssi("ls"))
     figures["stop", "s"] = time_verb(cluster, "stop", number)
     return figures

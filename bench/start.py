@@ -81,7 +81,7 @@ def start_cluster(cluster: Cluster, count: int) -> Start:
     up = time.monotonic() - begin
     asyncio.run(_wait_prompts(place_of(cluster), count))
     login = time.monotonic() - begin
-    cpu = sum(read_activity(node["pid"]).cpu_s for node in cluster.nodes().values())
+    cpu = sum(read_activity(node["pid"]).cpu_s for node in cluster.status().values())
     cluster.ssi("stop", str(cluster.number))
     return Start(up, login, cpu / count)
 

@@ -49,7 +49,7 @@ def main() -> None:
             inside.append(size * 1e9 / float(cluster.run(1, "sh", "-c", CAT, str(size))))
             into.append(size / copy(cluster, "sh", "-c", "cat >/dev/null", given=size))
             out.append(size / copy(cluster, "head", "-c", str(size), "/dev/zero"))
-        if len(cluster.nodes()) != 2:
+        if len(cluster.status()) != 2:
             raise SystemExit("a node was lost")
     baseline = "a pipe inside the node"
     report("stream into `ssi exec`", "MB/s", into, baseline, inside, in_table=False)

@@ -13,7 +13,8 @@ from bench.rows import count_rounds, say
 from bench.setting import place_of, running
 from ssi.host.disk import copy_disk
 from ssi.host.paths import TOP
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.packages import install_packages
 
 ROOT = TOP / "build/workshop.img"
@@ -54,11 +55,11 @@ def _make_root() -> None:
 
 
 @contextlib.contextmanager
-def running_workshop() -> Iterator[Cluster]:
+def running_workshop(*options: str) -> Iterator[Cluster]:
     """Run two nodes that have Lua's sources in /root/lua, and zlib's in /root/zlib."""
     if not ROOT.exists():
         _make_root()
-    with running(2, *MEMORY, "-r", str(ROOT)) as cluster:
+    with running(2, *MEMORY, "-r", str(ROOT), *options) as cluster:
         wait_until(lambda: cluster.try_run(1, "ssh", "node2", "true").status == 0, "sshd listens")
         cluster.run(1, "sleep", str(SETTLE_S))
         yield cluster

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import collections
 import contextlib
-import re
 import shutil
 import subprocess
 import tempfile
@@ -15,14 +14,15 @@ from pathlib import Path
 import pytest
 
 from ssi.host.build.artifacts import find_artifacts
+from ssi.host.build.options import Report
+from ssi.host.build.plan import ensure
+from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Images, Ssi, copy_images, started
+from support.clusters import Cluster, Images, Ssi, copy_images, make_home, started
 from support.person import Person, normal_user
 from support.reused import ROOMY, Reused
 
 LOOK_S = 20
-LOSS = re.compile(r"^(.* (node\d+) was lost at .*)$", re.MULTILINE)
-LAST_WORDS = 12
 BLOCKED = "dmesg -c >/dev/null; echo w >/proc/sysrq-trigger; dmesg"
 
 DOUBTED = pytest.StashKey[bool]()
@@ -56,17 +56,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         keep_blocked(item, kept)
         kept.mkdir(parents=True, exist_ok=True)
         (kept / "failure").write_text(report.longreprtext)
-        report.sections.append(("logs", "\n".join([f"kept in {kept}", *list_losses(kept)])))
+        report.sections.append(("logs", f"kept in {kept}"))
     return report
-
-
-def list_losses(kept: Path) -> Iterator[str]:
-    """Yield each cluster's last loss of a node, with the node's last words: CI keeps no files."""
-    for log in kept.glob("*/supervisor.log"):
-        for line, node in LOSS.findall(log.read_text(errors="replace"))[-1:]:
-            yield line
-            for own in sorted(log.parent.glob(f"{node}.*")):
-                yield from own.read_text(errors="replace").splitlines()[-LAST_WORDS:]
 
 
 def keep_blocked(item: pytest.Item, kept: Path) -> None:
@@ -120,13 +111,25 @@ def ssi(person: Person, images: Images) -> Ssi:
     return Ssi(person, images)
 
 
+@pytest.fixture(scope="module")
+def builder(person: Person, request: pytest.FixtureRequest) -> Iterator[Ssi]:
+    """`ssi` in a new home that has all images, the kernel's symbols and virtiofsd."""
+    ensure(VIRTIOFSD, Report())
+    home = person.home / request.path.stem.removeprefix("test_")
+    make_home(builder := Person(home, person.top, person.uid))
+    files = "kernel/linux", "ramdisk/trixie/ramdisk.zst", "root/trixie/root.img"
+    yield Ssi(builder, Images(*(home / "cache/ssi/images" / file for file in files)))
+    builder.settle()
+    shutil.rmtree(home)
+
+
 @pytest.fixture(autouse=True)
 def whole(ssi: Ssi, request: pytest.FixtureRequest) -> None:
     """After a test that failed all clusters are whole again, or the next would fail with it."""
     if request.session.stash.get(DOUBTED, False):
         request.session.stash[DOUBTED] = False
         for cluster in ssi.running:
-            cluster.restore(*range(1, cluster.count + 1))
+            cluster.reset(*range(1, cluster.count + 1))
 
 
 @pytest.fixture(autouse=True)
@@ -158,5 +161,5 @@ def shared(ssi: Ssi, request: pytest.FixtureRequest) -> Iterator[Cluster]:
 @pytest.fixture
 def trio(shared: Cluster) -> Cluster:
     """The shared cluster with nodes 1 to 3 up. A test may crash nodes; it leaves no files."""
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
     return shared

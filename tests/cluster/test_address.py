@@ -12,16 +12,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.common.addresses import CLUSTER_ADDRESS, NETWORK6
-from support.clusters import (
-    Cluster,
-    Result,
-    Ssi,
-    answers,
-    kill_daemon,
-    started,
-    stop_daemon,
-    wait_until,
-)
+from ssi.testing import wait_until
+from support.clusters import Cluster, Result, Ssi, answers, kill_daemon, started, stop_daemon
 from support.marks import slowly
 
 NODES = (1, 2, 3)
@@ -93,7 +85,7 @@ def cluster(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def trio(cluster: Cluster) -> Cluster:
     """The three nodes up; a test may kill some."""
-    cluster.restore(*NODES)
+    cluster.reset(*NODES)
     return cluster
 
 
@@ -128,10 +120,10 @@ def wait_leads(
     wanted = {str(node) for node in nodes}
 
     def leads() -> bool:
-        done = ask(cluster, asker or max(cluster.nodes()), port, 50, at)
+        done = ask(cluster, asker or max(cluster.status()), port, 50, at)
         return set(done.out) == wanted and done.status == 0
 
-    wait_until(leads, f"port {port} of {at} leads to {nodes}", timeout_s=timeout_s)
+    wait_until(leads, f"port {port} of {at} leads to {nodes}", timeout=timeout_s)
 
 
 @contextlib.contextmanager
@@ -159,7 +151,7 @@ def talk(client: subprocess.Popen[bytes]) -> list[str]:
 
 
 def init_node(cluster: Cluster) -> int:
-    return int(next(iter(cluster.nodes().values()))["init_node"])
+    return int(next(iter(cluster.status().values()))["init_node"])
 
 
 @pytest.mark.parametrize("at", ALL)
@@ -321,7 +313,7 @@ def test_the_director_dies(trio: Cluster) -> None:
         trio.crash(director)
         # Before the others forget where the addresses were.
         for at in CLUSTER_ADDRESS, IPV6:
-            wait_until(functools.partial(reaches_all, at), f"{at} leads to {others}", timeout_s=15)
+            wait_until(functools.partial(reaches_all, at), f"{at} leads to {others}", timeout=15)
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
 
 

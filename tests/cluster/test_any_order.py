@@ -7,7 +7,8 @@ import json
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 
 pytestmark = pytest.mark.long
 
@@ -21,9 +22,9 @@ def ring(cluster: Cluster, *nodes: int) -> None:
 def test_any_nodes_in_any_order(ssi: Ssi) -> None:
     with started(ssi, 1) as cluster:
         number = str(cluster.number)
-        cluster.add(5, 3)
+        cluster.boot(5, 3)
         ring(cluster, 1, 3, 5)
-        cluster.add(2)
+        cluster.boot(2)
         cluster.crash(1)
         cluster.run(5, "sh", "-c", "echo without 1 >/root/order; sync /root/order")
         ring(cluster, 2, 3, 5)
@@ -68,6 +69,6 @@ def test_the_list_shows_what_there_is(trio: Cluster) -> None:
 @pytest.mark.slow
 def test_more_nodes_than_the_root_has_journals_for(ssi: Ssi) -> None:
     with started(ssi, 18) as cluster:
-        assert set(cluster.nodes()) == set(range(1, 19))
+        assert set(cluster.status()) == set(range(1, 19))
         cluster.run(18, "sh", "-c", "echo many >/root/many; sync /root/many")
         assert cluster.run(1, "cat", "/root/many") == "many\n"

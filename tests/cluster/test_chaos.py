@@ -14,7 +14,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.marks import slowly
 
 logger = logging.getLogger(__name__)
@@ -100,7 +101,7 @@ class Chaos:
 
     def boot(self, *nodes: int) -> None:
         """Boot `nodes`, and have them count."""
-        self.cluster.add(*nodes)
+        self.cluster.boot(*nodes)
         self.boots.update(nodes)
         self.count_on(*nodes)
 
@@ -110,7 +111,7 @@ class Chaos:
 
     def lines(self, name: str) -> list[list[str]]:
         """Return the words in the lines of a log on the root."""
-        text = self.cluster.run(max(self.cluster.nodes()), "cat", f"/var/tmp/{name}")
+        text = self.cluster.run(max(self.cluster.status()), "cat", f"/var/tmp/{name}")
         return [line.split() for line in text.splitlines()]
 
 
@@ -144,7 +145,7 @@ def torment(chaos: Chaos, kills: int) -> None:
         # The next change comes at any moment of the recovery from a death.
         time.sleep(chaos.random.uniform(0, 4))
         if chaos.random.random() < 0.3:
-            kill_daemon(chaos.cluster, chaos.random.choice(sorted(chaos.cluster.nodes())))
+            kill_daemon(chaos.cluster, chaos.random.choice(sorted(chaos.cluster.status())))
         chaos.boot(*victims)
         time.sleep(chaos.random.uniform(0, 1))
     wait_until(chaos.cluster.is_settled, "the last events are over")

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.programs import render_sleep, start_with_passing_obstacle
 from support.terminal import PASSWORD, Terminal, attached
 
@@ -501,7 +502,7 @@ def test_over_the_end_of_the_cluster(ssi: Ssi) -> None:
         cluster.crash(2)
         restart(cluster, 1, "/srv/after")
         wait_until(lambda: counting.last()[1] == 1, f"{counting.last()}")
-        cluster.add(2)
+        cluster.boot(2)
         wait_until(
             lambda: cluster.try_run(2, "where_pid", counting.pid).out == "1\n", "node2 knows of it"
         )

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 
 pytestmark = pytest.mark.long
 
@@ -36,7 +37,7 @@ def wait_ahead(cluster: Cluster, node: int, by_s: float) -> None:
 
 
 def test_a_clock_that_is_set_wrong_is_set_right(trio: Cluster) -> None:
-    leader = int(trio.nodes()[1]["init_node"])
+    leader = int(trio.status()[1]["init_node"])
     for node in {1, 2, 3} - {leader}:
         trio.run(node, "date", "-s", "+100 seconds")
     for node in {1, 2, 3} - {leader}:
@@ -45,7 +46,7 @@ def test_a_clock_that_is_set_wrong_is_set_right(trio: Cluster) -> None:
 
 @pytest.mark.slow
 def test_all_go_by_the_init_node(trio: Cluster) -> None:
-    leader = int(trio.nodes()[1]["init_node"])
+    leader = int(trio.status()[1]["init_node"])
     trio.run(leader, "date", "-s", "+100 seconds")
     try:
         for node in (1, 2, 3):

@@ -7,7 +7,8 @@ import json
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 pytestmark = pytest.mark.reuses
 
@@ -54,7 +55,7 @@ def test_what_is_said_of_a_dead_node(trio: Cluster) -> None:
     wait_until(lambda: trio.run(2, "clusternode_getstate", "3") == "DOWN\n", "node3 is DOWN")
     assert trio.run(2, "cluster") == "1-2\n"
     assert trio.run(2, "clusternode_getstate", "99") == "NEVERUP\n"
-    trio.add(3)
+    trio.boot(3)
     assert watch.stdout.readline() == b"3 COMINGUP UP\n"
     watch.kill()
 

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi
 from support.deaths import crash_at, die_at
 from support.talks import ADDRESSES, PROGRAM, ask, started_for_talks
 
@@ -51,8 +52,8 @@ def start_server(cluster: Cluster, node: int) -> tuple[str, int]:
     [*OFTEN, *(pytest.param(*case, marks=pytest.mark.slow) for case in SELDOM)],
 )
 def test_a_node_dies(trio: Cluster, victim: str, point: str, answers: str) -> None:
-    trio.restore(*NODES)
-    director = trio.nodes()[1]["init_node"]
+    trio.reset(*NODES)
+    director = trio.status()[1]["init_node"]
     source, target = set(NODES) - {director}
     nodes = {"director": director, "source": source, "target": target}
     witness = target if victim == "director" else director
@@ -63,7 +64,7 @@ def test_a_node_dies(trio: Cluster, victim: str, point: str, answers: str) -> No
     else:
         die_at(trio, nodes[victim], point)
         trio.try_run(witness, "migrate", str(target), pid)
-    wait_until(lambda: nodes[victim] not in trio.nodes()[witness]["members"], "the node is lost")
+    wait_until(lambda: nodes[victim] not in trio.status()[witness]["members"], "the node is lost")
     if answers == RESET:
         assert [talk.go_on() for talk in talks] == [RESET, RESET]
         return
@@ -79,8 +80,8 @@ def test_a_node_dies(trio: Cluster, victim: str, point: str, answers: str) -> No
 @pytest.mark.slow
 def test_a_client_that_only_waits_hears_of_the_death(trio: Cluster) -> None:
     """The stopped server's kernel has acknowledged the line, so the client sends nothing more."""
-    trio.restore(*NODES)
-    director = trio.nodes()[1]["init_node"]
+    trio.reset(*NODES)
+    director = trio.status()[1]["init_node"]
     source, target = set(NODES) - {director}
     pid, port = start_server(trio, source)
     talks = [ask(trio, node, one, port) for node in (director, source) for one in ADDRESSES]
@@ -120,7 +121,7 @@ sys.exit(move.returncode)
 
 
 def test_a_client_that_resets_its_handshake_does_not_keep_a_server(trio: Cluster) -> None:
-    trio.restore(*NODES)
+    trio.reset(*NODES)
     pid, port = start_server(trio, 2)
     ask(trio, 2, ADDRESSES[0], port).end()
     # An unanswered ARP request would end the handshake.

@@ -265,7 +265,7 @@ for _ in range(50):
 @EACH_ADDRESS
 def test_a_closed_connection_stays_closed_on_the_director(trio: Cluster, address: str) -> None:
     """CRIU restores the client's FIN by a packet, which IPVS must not send to the former node."""
-    director = int(trio.nodes()[1]["init_node"])
+    director = int(trio.status()[1]["init_node"])
     source, client = sorted({1, 2, 3} - {director})
     with trio.start(source, *PYTHON, READS_LATE) as server:
         pid = read_line(server)
@@ -340,7 +340,7 @@ while not select.select([sys.stdin], [], [], 0.001)[0]:
 
 def test_nobody_is_refused_while_the_directors_table_is_resized(trio: Cluster) -> None:
     """A queued client gets a new entry in the table, and must not find its old entry."""
-    director = int(trio.nodes()[1]["init_node"])
+    director = int(trio.status()[1]["init_node"])
     with trio.start(director, *PYTHON, RESIZES) as resizes:
         assert read_line(resizes) == "resizes"
         test_nobody_is_refused(trio, CLUSTER_ADDRESS)
@@ -349,7 +349,7 @@ def test_nobody_is_refused_while_the_directors_table_is_resized(trio: Cluster) -
 @EACH_ADDRESS
 def test_a_failed_move_resets_no_client_on_the_servers_node(trio: Cluster, address: str) -> None:
     """A queued handshake must pass the director, which gets the client's later packets."""
-    node = min({1, 2, 3} - {int(trio.nodes()[1]["init_node"])})
+    node = min({1, 2, 3} - {int(trio.status()[1]["init_node"])})
     with serving(trio, node, 7013) as pid:
         client = trio.start(node, *PYTHON, CONNECTS, address, "7013")
         assert read_line(client) == "connects"
@@ -387,7 +387,7 @@ print(hex(answer[13]))
 @pytest.mark.parametrize("after_director", [0, 1])
 def test_a_client_on_the_source_need_not_repeat_its_syn(trio: Cluster, after_director: int) -> None:
     """After a long move, TCP has given up repeating."""
-    node = (int(trio.nodes()[1]["init_node"]) - 1 + after_director) % 3 + 1
+    node = (int(trio.status()[1]["init_node"]) - 1 + after_director) % 3 + 1
     port = 7030 + after_director
     with serving(trio, node, port) as pid:
         set_fault(trio, node, "departure-dumped wait")
@@ -420,7 +420,7 @@ for node in second, third:
 @pytest.mark.parametrize("place", [0, 2], ids=["from-director", "to-director"])
 def test_a_new_client_has_the_port_of_a_connection_that_moved(trio: Cluster, place: int) -> None:
     """The director remembers a closed connection and its node for two minutes."""
-    director = int(trio.nodes()[1]["init_node"])
+    director = int(trio.status()[1]["init_node"])
     nodes = sorted({1, 2, 3} - {director})
     nodes.insert(place, director)
     first, second, third = nodes
@@ -461,7 +461,7 @@ def test_a_new_client_has_the_port_of_a_connection_without_a_listener(
     trio: Cluster, event: str
 ) -> None:
     """The director learns of a connection whose port is not in its table."""
-    director = int(trio.nodes()[1]["init_node"])
+    director = int(trio.status()[1]["init_node"])
     second, third = sorted({1, 2, 3} - {director})
     port = 7040 + (event == "takeover")
     with trio.start(third, *PYTHON, FROM_ONE_PORT, CLUSTER_ADDRESS, str(port)) as client:
@@ -484,7 +484,7 @@ def test_a_new_client_has_the_port_of_a_connection_without_a_listener(
                     trio.run(node, "sh", "-c", f"while {listed}; do sleep 0.1; done")
                 trio.crash(director)
             assert go_on() == "on"
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
         with serving(trio, second, port):
             assert go_on() == "connected"
             assert go_on() == f"on node{second}"
@@ -493,7 +493,7 @@ def test_a_new_client_has_the_port_of_a_connection_without_a_listener(
 @pytest.mark.slow
 def test_the_director_dies_from_where_it_has_come(trio: Cluster) -> None:
     """One death takes the server's former node, the server's ghost and the director."""
-    director = int(next(iter(trio.nodes().values()))["init_node"])
+    director = int(next(iter(trio.status().values()))["init_node"])
     target, client = {1, 2, 3} - {director}
     with trio.start(director, "python3", PROGRAM, "serve", "7007") as server:
         pid = read_line(server)
@@ -502,4 +502,4 @@ def test_the_director_dies_from_where_it_has_come(trio: Cluster) -> None:
         trio.crash(director)
         assert talk.end()[1] == [f"node{director}", f"node{target}"]
         trio.run(client, "kill", pid)
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.terminal import FIRST_PASSWORD, PASSWORD, Terminal, attached
 
 pytestmark = pytest.mark.long
@@ -33,7 +34,7 @@ def duo(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def fresh(duo: Cluster) -> Cluster:
     """Node 1 is up."""
-    duo.restore(1, 2)
+    duo.reset(1, 2)
     return duo
 
 
@@ -169,7 +170,7 @@ def test_the_console_is_quiet_while_others_come_and_go(shell: Terminal, duo: Clu
     shell.run("true")
     before = log.stat().st_size
     duo.crash(2)
-    duo.add(2)
+    duo.boot(2)
     assert shell.run("echo noth''ing") == "nothing\n"
     said = log.read_bytes()[before:].decode()
     assert "dlm" not in said, said

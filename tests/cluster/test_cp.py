@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import Cluster, Result, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Result
 
 pytestmark = pytest.mark.reuses
 

@@ -7,7 +7,8 @@ import os
 
 import pytest
 
-from support.clusters import started, wait_until
+from ssi.testing import wait_until
+from support.clusters import started
 
 # Two processes add to their own words of one page of the root, one on each node. The kernel takes
 # the page away on one CPU while the process writes on the other.
@@ -62,7 +63,7 @@ def test_each_node_has_its_cpus_and_the_cluster_has_all(pair):
     wait_until(lambda: len(json.loads(pair.run(1, "loads", "--json"))) == 2, "both have told")
     assert [one["processors"] for one in json.loads(pair.run(1, "loads", "--json"))] == [2, 2]
     there = len(os.sched_getaffinity(0))
-    assert len(os.sched_getaffinity(pair.nodes()[1]["pid"])) == min(2, there)
+    assert len(os.sched_getaffinity(pair.status()[1]["pid"])) == min(2, there)
 
 
 def test_no_write_to_a_mapped_file_is_lost_when_another_node_takes_the_page(pair):

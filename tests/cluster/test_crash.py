@@ -12,6 +12,7 @@ import subprocess
 
 import pytest
 
+from ssi.testing import wait_until
 from support.clusters import (
     FIND_DAEMON,
     Cluster,
@@ -20,7 +21,6 @@ from support.clusters import (
     run_in_ramdisk,
     started,
     stop_daemon,
-    wait_until,
 )
 from support.journal import check_records, start_writers, wait_for_records
 from support.marks import slowly
@@ -37,7 +37,7 @@ def test_crashes_and_rejoins_in_a_row(trio: Cluster, count: int) -> None:
         survivor = victim % 3 + 1
         lines = trio.run(survivor, "cat", "/root/rounds").split()
         assert lines == [str(n) for n in range(number + 1)]
-        trio.add(victim)
+        trio.boot(victim)
         assert trio.run(victim, "tail", "-n1", "/root/rounds").strip() == str(number)
     trio.run(1, "rm", "/root/rounds")
     assert trio.sees_all(1, 2, 3)
@@ -60,9 +60,9 @@ def test_the_last_one_goes_on(ssi: Ssi) -> None:
         for victim, left in ((1, (2, 3, 4)), (4, (2, 3)), (2, (3,))):
             cluster.crash(victim)
             cluster.run(left[0], "sh", "-c", f"echo {victim} is gone >>/root/who; sync /root/who")
-            assert set(cluster.nodes()) == set(left)
+            assert set(cluster.status()) == set(left)
         assert cluster.run(3, "cat", "/root/who").count("gone") == 3
-        cluster.add(1, 2, 4)
+        cluster.boot(1, 2, 4)
         assert cluster.run(1, "tail", "-n1", "/root/who") == "2 is gone\n"
 
 
@@ -71,7 +71,7 @@ def test_two_at_once(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", "echo before >/root/two; sync /root/two")
     trio.crash(1, 2)
     trio.run(3, "sh", "-c", "echo after >>/root/two")
-    trio.add(1, 2)
+    trio.boot(1, 2)
     assert trio.run(2, "cat", "/root/two") == "before\nafter\n"
     trio.run(2, "rm", "/root/two")
 
@@ -95,11 +95,11 @@ def test_a_crash_of_all_is_repaired_at_the_next_start(ssi: Ssi, survivors: tuple
 def test_who_dies_unasked_is_named_until_it_is_up_again(trio: Cluster) -> None:
     number = str(trio.number)
     with attached(trio, 2) as console:
-        os.kill(trio.nodes()[2]["pid"], signal.SIGKILL)
+        os.kill(trio.status()[2]["pid"], signal.SIGKILL)
         status, said = console.end()
     assert status == 69
     assert "node2 was lost at" in said
-    wait_until(lambda: 2 not in trio.nodes(), "node2 is gone")
+    wait_until(lambda: 2 not in trio.status(), "node2 is gone")
     assert "node2 was lost at" in trio.ssi("ls")
     (lost,) = next(c["lost"] for c in trio.ssi.json("ls") if c["id"] == trio.number)
     assert (lost["node"], "SIGKILL" in lost["why"]) == (2, True)
@@ -114,11 +114,11 @@ def test_who_dies_unasked_is_named_until_it_is_up_again(trio: Cluster) -> None:
 
 def test_a_cluster_all_of_whose_nodes_are_lost_says_so(trio: Cluster) -> None:
     waiting = trio.start_python(1, "import time; time.sleep(600)")
-    for node in trio.nodes().values():
+    for node in trio.status().values():
         os.kill(node["pid"], signal.SIGKILL)
     _, said = waiting.communicate(timeout=60)
     assert b"node1 was lost at" in said
-    wait_until(lambda: not trio.nodes(), "all are gone")
+    wait_until(lambda: not trio.status(), "all are gone")
     assert all(f"node{node} was lost at" in trio.ssi("ls") for node in (1, 2, 3))
 
 
@@ -127,7 +127,7 @@ def test_a_node_whose_root_has_failed_ends(trio: Cluster) -> None:
     """GFS2 withdraws after an error of the disk, or when it is told to."""
     withdraw = "for each in /sys/fs/gfs2/*/withdraw; do echo 1 >$each; done"
     run_in_ramdisk(trio, 2, withdraw)
-    wait_until(lambda: 2 not in trio.nodes(), "node2 is gone")
+    wait_until(lambda: 2 not in trio.status(), "node2 is gone")
     assert "file system of its root has given up" in trio.ssi("ls")
     trio.run(1, "sh", "-c", "echo x >/root/goes-on; sync /root/goes-on; rm /root/goes-on")
 
@@ -136,7 +136,7 @@ def test_a_node_whose_root_has_failed_ends(trio: Cluster) -> None:
 def test_a_node_whose_daemon_cannot_start_ends(trio: Cluster) -> None:
     """No other program does the daemon's work, and other nodes would wait for answers for ever."""
     run_in_ramdisk(trio, 2, f"{FIND_DAEMON} mv /usr/lib/ssi /usr/lib/gone; kill -9 $daemon")
-    wait_until(lambda: 2 not in trio.nodes(), "node2 is gone")
+    wait_until(lambda: 2 not in trio.status(), "node2 is gone")
     assert "its daemon (ssid) cannot start" in trio.ssi("ls")
 
 
@@ -199,7 +199,7 @@ def test_a_slow_fence_agent_spares_the_next_boot(trio: Cluster) -> None:
     trio.crash(3)
     wait_until(lambda: not run_in_ramdisk(trio, 1, "[ -s /run/stopped ]").status, "it has begun")
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        adding = pool.submit(trio.add, 3)
+        adding = pool.submit(trio.boot, 3)
         wait_until(lambda: count("node3: admit") > admitted, "node3 is admitted again")
         run_in_ramdisk(trio, 1, "touch /run/go")
         wait_until(lambda: count("asks to fence node3") > asked, "the host has decided")
@@ -220,7 +220,7 @@ def test_the_next_boot_waits_until_the_fence_is_recorded(trio: Cluster) -> None:
     trio.crash(3)
     wait_until(lambda: count("asks to fence node3") > asked, "the host has answered")
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        adding = pool.submit(trio.add, 3)
+        adding = pool.submit(trio.boot, 3)
         wait_until(lambda: trio.sees_all(1, 2, 3), "node3 is in the ring")
         is_held_back = count("node3: admit") == admitted
         run_in_ramdisk(trio, 1, f"kill -CONT $(cat /run/stopped); {IN_TIME}")
@@ -259,22 +259,22 @@ def test_a_victim_is_a_member_again_before_it_is_dead(trio: Cluster) -> None:
     for node in (1, 2):
         assert run_in_ramdisk(trio, node, LATE).status == 0
         assert run_in_ramdisk(trio, node, GIVE_UP_AFTER.format(2400)).status == 0
-    group = str(trio.nodes()[3]["pid"])
+    group = str(trio.status()[3]["pid"])
     subprocess.run(["pkill", "-STOP", "-g", group], check=True)
     wait_until(
         lambda: any(not run_in_ramdisk(trio, n, "[ -e /run/asked ]").status for n in (1, 2)),
         "somebody is about to fence it",
     )
     subprocess.run(["pkill", "-CONT", "-g", group], check=True)
-    wait_until(lambda: len(trio.nodes()) < 3, "somebody is dead")
+    wait_until(lambda: len(trio.status()) < 3, "somebody is dead")
     wait_until(
-        lambda: any(not trio.try_run(n, "sh", "-c", WRITE).status for n in trio.nodes()),
+        lambda: any(not trio.try_run(n, "sh", "-c", WRITE).status for n in trio.status()),
         "somebody goes on",
     )
-    left = trio.nodes()
+    left = trio.status()
     for node in {1, 2} & set(left):
         assert run_in_ramdisk(trio, node, IN_TIME).status == 0
         assert run_in_ramdisk(trio, node, GIVE_UP_AFTER.format(40000)).status == 0
-    trio.add(*{1, 2, 3} - set(left))
+    trio.boot(*{1, 2, 3} - set(left))
     assert trio.sees_all(1, 2, 3)
     trio.run(2, "rm", "/root/twice")

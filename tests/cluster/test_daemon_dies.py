@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.marks import slowly
 
 SEED = 50
@@ -67,7 +68,7 @@ def test_a_killed_daemon_harms_nothing(trio: Cluster, kills: int) -> None:
     look = ["env", "SSI_PROC=local", "pgrep", "-x", "agetty"]
     wait_until(lambda: all(trio.try_run(n, *look).out for n in nodes), "logins")
     before = {node: getty(trio, node) for node in nodes}
-    view = {(row["view"], row["init_node"]) for row in trio.nodes().values()}
+    view = {(row["view"], row["init_node"]) for row in trio.status().values()}
     for node in nodes:
         start_work(trio, node)
     chance = random.Random(SEED)
@@ -95,4 +96,4 @@ def test_a_killed_daemon_harms_nothing(trio: Cluster, kills: int) -> None:
                       trio.run(1, "cat", "/var/tmp/lines").splitlines())  # fmt: skip
     assert written == lines
     assert {node: getty(trio, node) for node in nodes} == before
-    assert {(row["view"], row["init_node"]) for row in trio.nodes().values()} == view
+    assert {(row["view"], row["init_node"]) for row in trio.status().values()} == view

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.build.ramdisk import own_sources
+from ssi.testing import wait_until
 from support.clusters import (
     FIND_DAEMON,
     Cluster,
@@ -20,7 +21,6 @@ from support.clusters import (
     kill_daemon,
     run_in_ramdisk,
     started,
-    wait_until,
 )
 
 pytestmark = pytest.mark.long
@@ -50,7 +50,7 @@ def single(ssi: Ssi) -> Iterator[Cluster]:
 
 
 def trouble(cluster: Cluster) -> str:
-    return str(cluster.nodes()[1]["trouble"])
+    return str(cluster.status()[1]["trouble"])
 
 
 def logs(cluster: Cluster) -> str:
@@ -125,7 +125,7 @@ def test_a_crash_loop_is_shown_with_its_traceback(single: Cluster) -> None:
         kill -9 $daemon; wait"""
     run_in_ramdisk(single, 1, script)
     wait_until(lambda: "ssid was restarted" in trouble(single), "the trouble is shown")
-    wait_until(lambda: single.nodes()[1]["state"] == "ready" and answers(single, 1), "it is back")
+    wait_until(lambda: single.status()[1]["state"] == "ready" and answers(single, 1), "it is back")
     assert "No such file or directory: '/dev/kmsg'" in logs(single)
     assert single.tracebacks.read()
 

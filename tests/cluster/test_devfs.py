@@ -16,7 +16,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.fifos import Actor, Doing, Refused, acting
 from support.terminal import PASSWORD, attached
 
@@ -57,7 +58,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def trio(own: Cluster) -> Cluster:
     """The three nodes, all up."""
-    own.restore(1, 2, 3)
+    own.reset(1, 2, 3)
     return own
 
 
@@ -402,7 +403,7 @@ def test_the_devices_node_dies(trio: Cluster) -> None:
             lambda: trio.run(1, "ls", "/devfs").split() == ["node1", "node2"], "it is not shown"
         )
         assert refused(here, "open", "/devfs/node3/null", os.O_RDONLY) == errno.ENOENT
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
         # The descriptor is from the node's previous boot.
         assert refused(here, "write", null, "words") == errno.EIO
         fresh = here.do("open", "/devfs/node3/null", os.O_RDWR)

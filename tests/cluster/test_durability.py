@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, Ssi, find_porter, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, find_porter, started
 from support.packages import install_packages
 from support.power import crash_after
 
@@ -25,7 +26,7 @@ def booted(ssi: Ssi) -> Iterator[Cluster]:
 
 @pytest.fixture
 def duo(booted: Cluster) -> Cluster:
-    booted.restore(1, 2)
+    booted.reset(1, 2)
     return booted
 
 
@@ -154,7 +155,7 @@ def read_numbers(cluster: Cluster, node: int, store: Store) -> set[int]:
         words[:] = done.out.split()
         return done.status == 0 and not done.err and all(map(str.isdecimal, words))
 
-    wait_until(answers, f"{store.client} gets an answer", timeout_s=300)
+    wait_until(answers, f"{store.client} gets an answer", timeout=300)
     return set(map(int, words))
 
 
@@ -166,7 +167,7 @@ def crash_under_load(cluster: Cluster, node: int, first: int) -> dict[str, list[
         for writer, lines in zip(writers, heard, strict=True):
             assert writer.stdout
             pool.submit(lines.extend, writer.stdout)
-        wait_until(lambda: min(map(len, heard)) >= WRITES, "all clients write", timeout_s=120)
+        wait_until(lambda: min(map(len, heard)) >= WRITES, "all clients write", timeout=120)
     for writer in writers:
         writer.communicate()
     return dict(zip(STORES, heard, strict=True))
@@ -183,7 +184,7 @@ def crash_at_rest(cluster: Cluster, node: int, first: int, name: str) -> dict[st
 @pytest.mark.timeout(3600)
 def test_databases_lose_no_acknowledged_write(duo: Cluster) -> None:
     install_packages(duo, "mariadb-server", "postgresql", "sqlite3", "redis-server")
-    node = int(duo.nodes()[1]["init_node"])
+    node = int(duo.status()[1]["init_node"])
     duo.run(node, "sh", "-ec", CONFIGURE)
     for name in "MariaDB", "PostgreSQL", "SQLite":
         duo.run(node, "sh", "-c", STORES[name].client, given=b"CREATE TABLE t (n INT);\n")
@@ -206,4 +207,4 @@ def test_databases_lose_no_acknowledged_write(duo: Cluster) -> None:
         counts = {name: len(numbers) for name, numbers in acknowledged.items()}
         print(f"crash {number + 1}:", counts)  # noqa: T201
         assert lost == {name: [] for name in STORES}
-        duo.restore(1, 2)
+        duo.reset(1, 2)

@@ -14,7 +14,8 @@ import time
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 pytestmark = pytest.mark.reuses
 
@@ -196,7 +197,7 @@ def test_garbage_on_the_control_socket_harms_nobody(trio: Cluster) -> None:
                 while part := client.recv(65536):
                     answer += part
         assert answer == b"" or "error" in json.loads(answer), garbage[:60]
-    assert set(trio.nodes()) == {1, 2, 3}
+    assert set(trio.status()) == {1, 2, 3}
     assert trio.run(1, "echo", "well") == "well\n"
 
 
@@ -208,4 +209,4 @@ def test_garbage_from_a_node_harms_nobody(trio: Cluster) -> None:
     assert trio.try_run(2, "sh", "-c", noise.replace("ttyS0", "ttyS2")).status == LOST
     assert trio.run(2, "echo", "well") == "well\n"
     assert trio.run(1, "echo", "well") == "well\n"
-    assert set(trio.nodes()) == {1, 2, 3}
+    assert set(trio.status()) == {1, 2, 3}

@@ -7,7 +7,8 @@ import time
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.terminal import Terminal, typing
 
 pytestmark = pytest.mark.reuses
@@ -56,7 +57,7 @@ def test_a_window_that_is_closed_takes_its_shell_along(trio: Cluster, first: str
     wait_until(
         lambda: trio.try_run(1, "kill", "-0", pid).status == 1,
         "the shell was hung up",
-        timeout_s=20,
+        timeout=20,
     )
 
 

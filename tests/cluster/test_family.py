@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssi.testing import wait_until
 from support.clusters import (
     FIND_DAEMON,
     Cluster,
@@ -20,7 +21,6 @@ from support.clusters import (
     run_in_ramdisk,
     set_fault,
     started,
-    wait_until,
 )
 from support.deaths import SET
 from support.families import PROGRAM, Parent, check_empty, move
@@ -402,8 +402,8 @@ def test_a_node_dies(trio: Cluster) -> None:
     trio.crash(2)
     assert parent.wait(child) == signal.SIGKILL
     assert parent.ask("poll") == ["0", "0"]
-    trio.add(2)
-    trio.restore(1, 2, 3)
+    trio.boot(2)
+    trio.reset(1, 2, 3)
     move(trio, parent.pid, 1)
     assert trio.run(2, "ps", "-o", "ppid=", "-p", stays).split() == [parent.pid]
     move(trio, parent.pid, 2)
@@ -416,7 +416,7 @@ def test_a_node_dies(trio: Cluster) -> None:
 @pytest.mark.long
 def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
     """While the home is down a child only follows its parent. Later its new ghost reports."""
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
     parent = Parent(trio)
     move(trio, parent.pid, 2)
     left, unreaped, from_remnant, at_home = children = [parent.fork() for _ in range(4)]
@@ -426,7 +426,7 @@ def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
     wait_until(lambda: trio.run(3, "cluster") == "1,3\n", "node 3 misses node 2")
     refused = trio.try_run(1, "migrate", "1", left)
     assert (refused.status, "its home is down" in refused.err) == (1, True), refused
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
     move(trio, left, 1)
     trio.run(2, "kill", left)
     assert parent.wait(left) == signal.SIGTERM

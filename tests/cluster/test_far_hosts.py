@@ -11,7 +11,8 @@ from pathlib import Path
 import pexpect
 import pytest
 
-from support.clusters import answers, kill_daemon, run_in_ramdisk, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import answers, kill_daemon, run_in_ramdisk, started
 from support.hosts import far_hosts
 
 pytestmark = pytest.mark.hosts
@@ -57,7 +58,7 @@ def hosts(person):
 
 
 def list_hosts(cluster):
-    return {node: row["host"] for node, row in cluster.nodes().items()}
+    return {node: row["host"] for node, row in cluster.status().items()}
 
 
 def list_exports(cluster, node):
@@ -65,7 +66,7 @@ def list_exports(cluster, node):
 
 
 def wait_for_nodes(cluster, *nodes):
-    wait_until(lambda: cluster.sees_all(*nodes), f"only {nodes} are left", timeout_s=120)
+    wait_until(lambda: cluster.sees_all(*nodes), f"only {nodes} are left", timeout=120)
 
 
 def wait_until_empty(host):
@@ -101,12 +102,23 @@ class TestFiveNodesOnThreeHosts:
 
     @pytest.fixture
     def cluster(self, spread):
-        spread.restore(1, 2, 3, 4, 5)
+        spread.reset(1, 2, 3, 4, 5)
         return spread
+
+    def test_faults_and_pauses_reach_far_nodes(self, ssi, cluster):
+        a, b, c = cluster.nodes[2:]
+        with cluster.partition([a]):
+            assert a.run("ping", "-c1", "-W1", b.address, check=False).returncode
+            b.wait_until("ping", "-c1", "-W1", c.address)
+        ssi("pause")
+        assert ssi.try_("exec", "-t3", "5", "true").status == 124
+        ssi("resume")
+        a.wait_until("ping", "-c1", "-W1", c.address)
+        assert cluster.sees_all(1, 2, 3, 4, 5)
 
     def test_the_nodes_run_on_their_hosts_and_open_no_port(self, ssi, cluster, hosts):
         assert list_hosts(cluster) == {1: "localhost", 2: "localhost", 3: "a", 4: "a", 5: "b"}
-        assert hosts[1].list_processes()[cluster.nodes()[5]["pid"]] == "linux"
+        assert hosts[1].list_processes()[cluster.status()[5]["pid"]] == "linux"
         assert ssi("ls", "-v").split()[-1] == "b"
         assert {line.split()[4][-5:] for line in hosts[1].run("ss -Hlntu").splitlines()} == {
             ":2222"
@@ -153,8 +165,8 @@ class TestFiveNodesOnThreeHosts:
         cluster.crash(1)
         wait_for_growth(cluster, 3, "/root/served")
         assert "the root waits for a node" in ssi.try_("rm", str(cluster.number), "2").err
-        assert "--host localhost" in cluster.nodes()[5]["trouble"]
-        cluster.add(2)
+        assert "--host localhost" in cluster.status()[5]["trouble"]
+        cluster.boot(2)
         wait_for_growth(cluster, 3, "/root/served")
         cluster.crash(5)
         assert len(list_exports(cluster, 2)) == 2
@@ -224,7 +236,7 @@ def test_a_plain_cluster_grows_onto_a_host_whose_agent_ends_with_the_supervisor(
         assert ssi.try_(*adding[:-1]).err == "node2 is up\n"
         assert list_hosts(cluster) == {1: "localhost", 2: "b"}
 
-        stat = Path(f"/proc/{cluster.nodes()[1]['pid']}/stat").read_text()
+        stat = Path(f"/proc/{cluster.status()[1]['pid']}/stat").read_text()
         os.kill(int(stat.split()[3]), signal.SIGKILL)
         wait_until_empty(hosts[1])
 
@@ -264,16 +276,16 @@ def test_an_agent_that_hears_nothing_ends_its_nodes(ssi, hosts):
 @pytest.mark.usefixtures("hosts")
 def test_far_nodes_use_a_mirror_and_reboot(ssi):
     with started(ssi, 3, "--hosts", "a", "--disks", "2") as cluster:
-        before = cluster.nodes()[3]["pid"]
+        before = cluster.status()[3]["pid"]
         cluster.try_run(3, "reboot")
 
         def is_back():
-            nodes = cluster.nodes()
+            nodes = cluster.status()
             return [row["state"] for row in nodes.values()] == 3 * ["ready"] and nodes[3][
                 "pid"
             ] != before
 
-        wait_until(is_back, "all nodes are back", timeout_s=240)
+        wait_until(is_back, "all nodes are back", timeout=240)
         start_appending(cluster, 3, "/root/mirrored")
         cluster.crash(1)
         wait_for_growth(cluster, 2, "/root/mirrored")
@@ -292,5 +304,5 @@ def test_ten_hosts(ssi, person):
         assert len(set(cluster.run(5, "cat", "/root/all").split())) == 12
         for host in hosts[3:]:
             host.boot()
-        cluster.add(*range(6, 13))
+        cluster.boot(*range(6, 13))
         assert ssi.json("stop", str(cluster.number), "-t", "200")["killed"] == []

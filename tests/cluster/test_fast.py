@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, stop_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, stop_daemon
 
 pytestmark = pytest.mark.reuses
 
@@ -56,5 +57,5 @@ def test_exit_statuses_are_those_of_onnode(busy: Cluster) -> None:
 @pytest.mark.slow
 def test_a_silent_node_is_skipped(busy: Cluster) -> None:
     stopped = stop_daemon(busy, 3, 12)  # a node's last load counts for 5.4 s
-    wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", timeout_s=12)
+    wait_until(lambda: busy.run(1, "fastnode") != "3\n", "node3 does not answer", timeout=12)
     assert stopped.wait() == 0

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon
 from support.fifos import Actor, Refused, acting, connect
 from support.marks import slowly
 
@@ -26,9 +27,9 @@ SEED = 6
 @pytest.fixture
 def trio(shared: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up."""
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
     yield shared
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
 
 
 @pytest.fixture

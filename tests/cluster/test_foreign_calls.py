@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import CPUS, Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import CPUS, Cluster, kill_daemon
 from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Result, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Result, kill_daemon
 from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses
@@ -90,7 +91,7 @@ def is_at(cluster: Cluster, pid: str, target: int) -> bool:
         return cluster.run(node, "cat", f"/proc/{pid}/where") == f"{target}\n"
 
     for node in (1, 2, 3):
-        wait_until(lambda: says(node), f"node{node} knows", timeout_s=5)  # noqa: B023
+        wait_until(lambda: says(node), f"node{node} knows", timeout=5)  # noqa: B023
     return True
 
 

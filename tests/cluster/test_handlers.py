@@ -79,5 +79,5 @@ def test_an_interrupted_write_counts_what_a_dead_home_has_taken(trio):
         written = int(writer.stdout.read())
     home.communicate()
     trio.run(1, "rm", "long")
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
     assert written >= 4096

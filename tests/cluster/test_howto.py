@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.clusters import Cluster, Images, Ssi, make_home, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Images, Ssi, make_home
 from support.howto import HOST, PAGES, SOFTWARE, Numbers, Step, read_steps
 from support.packages import install_packages
 from support.person import Person
@@ -273,7 +274,7 @@ def wait_for_the_boot(reader: Reader, _screen: Terminal) -> None:
     """All nodes come back."""
     wait_until(lambda: not reader.cluster.sees_all(1, 2, 3), "they have left")
     reader.leave_nodes()
-    wait_until(lambda: reader.cluster.sees_all(1, 2, 3), "all are up again", timeout_s=120)
+    wait_until(lambda: reader.cluster.sees_all(1, 2, 3), "all are up again", timeout=120)
 
 
 def look_around(_reader: Reader, screen: Terminal) -> None:

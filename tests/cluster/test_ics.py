@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon
 
 pytestmark = pytest.mark.long
 
@@ -122,7 +123,7 @@ def test_who_has_no_key_is_refused(trio: Cluster, key: str, order: dict[str, Any
     wait_until(lambda: "refused from 192.168.50.1: " in log(trio), "it is logged")
     assert key not in log(trio)
     check_well(trio, key)
-    assert set(trio.nodes()) == {1, 2, 3}
+    assert set(trio.status()) == {1, 2, 3}
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 
 pytestmark = pytest.mark.long
 
@@ -42,11 +43,11 @@ def cluster(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def trio(cluster: Cluster) -> Iterator[Cluster]:
     """The three nodes up, none with a service; a test may kill nodes."""
-    cluster.restore(1, 2, 3)
+    cluster.reset(1, 2, 3)
     wait_until(cluster.is_settled, "all scripts have run")
     cluster.run(1, "rm", "-f", RUNS, EVENTS)
     yield cluster
-    cluster.restore(1, 2, 3)
+    cluster.reset(1, 2, 3)
     cluster.run(1, "cp", "/etc/inittab.kept", "/etc/inittab.ssi")
     cluster.run(1, "telinit", "q")
     cluster.run(1, "telinit", "3")
@@ -62,14 +63,14 @@ def add_entries(cluster: Cluster, *lines: str, node: int = 1) -> None:
 
 def read(cluster: Cluster, path: str) -> list[str]:
     """Return the lines of a file on the root; none if it is not there."""
-    node = max(cluster.nodes())
+    node = max(cluster.status())
     return cluster.run(node, "sh", "-c", f"cat {path} 2>/dev/null || true").splitlines()
 
 
 def services(cluster: Cluster) -> list[tuple[int, str]]:
     """Return on which node which service runs."""
     found = []
-    for node in cluster.nodes():
+    for node in cluster.status():
         words = cluster.run(
             node, "sh", "-c", "SSI_PROC=local ps -eo args | grep ^service- || true"
         ).splitlines()
@@ -79,7 +80,7 @@ def services(cluster: Cluster) -> list[tuple[int, str]]:
 
 def init_node(cluster: Cluster) -> int:
     """Return where init runs."""
-    (node,) = {int(row["init_node"]) for row in cluster.nodes().values()}
+    (node,) = {int(row["init_node"]) for row in cluster.status().values()}
     return node
 
 
@@ -99,14 +100,14 @@ def test_the_next_init_node_takes_over(trio: Cluster) -> None:
     wait_until(lambda: len(read(trio, RUNS)) == 3, "all have run")
     trio.crash(first)
     left = sorted({1, 2, 3} - {first})
-    wait_until(lambda: {row["init_node"] for row in trio.nodes().values()} == {left[0]},
+    wait_until(lambda: {row["init_node"] for row in trio.status().values()} == {left[0]},
                "there is another init node")  # fmt: skip
     # The new init node restarts the entries that were still running, but no finished entry.
     wait_until(lambda: services(trio) == [(left[0], "a"), (left[0], "b")], "services run there")
     assert sorted(read(trio, RUNS)) == sorted(
         ["waited", f"{first} a", f"{first} b", f"{left[0]} a", f"{left[0]} b"]
     )
-    trio.add(first)
+    trio.boot(first)
     trio.run(left[0], "pkill", "-f", "^service-a")
     wait_until(lambda: len(read(trio, RUNS)) == 6, "the service runs again")
     assert read(trio, RUNS)[-1] == f"{left[0]} a", "init stays where it is"
@@ -130,7 +131,7 @@ def test_entries_say_where_they_run(trio: Cluster) -> None:
     wait_until(lambda: services(trio) == everywhere, "services run where they should")
     trio.crash(2)
     assert services(trio) == [(1, "all"), (3, "all")]
-    trio.add(2)
+    trio.boot(2)
     wait_until(lambda: services(trio) == everywhere, "the new node runs its own")
 
 
@@ -199,7 +200,7 @@ def test_scripts_run_once_for_each_node_that_comes_or_is_lost(trio: Cluster) -> 
     other = max({1, 2, 3} - {where})
     trio.crash(other)
     wait_until(lambda: len(read(trio, EVENTS)) == 1, "rc.nodedown has run")
-    trio.add(other)
+    trio.boot(other)
     wait_until(lambda: len(read(trio, EVENTS)) == 2, "rc.nodeup has run")
     trio.crash(where)
     wait_until(lambda: len(read(trio, EVENTS)) == 3, "rc.nodedown has run on another node")

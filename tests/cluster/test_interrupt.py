@@ -15,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.marks import slowly
 
 pytestmark = pytest.mark.long
@@ -125,14 +126,14 @@ def test_an_add_that_ends_leaves_the_others_alone(
     words = ["ssi", "add", str(trio.number), "4", "5"]
     adding = trio.ssi.person.start(words, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE)
     wait_until(
-        lambda: PHASES.index(trio.nodes().get(4, {"state": "booting"})["state"])
-        >= PHASES.index(moment) and 4 in trio.nodes(),
+        lambda: PHASES.index(trio.status().get(4, {"state": "booting"})["state"])
+        >= PHASES.index(moment) and 4 in trio.status(),
         "node4 is so far",
     )  # fmt: skip
     adding.send_signal(how)
     _, said = adding.communicate(timeout=30)
     assert b"Traceback" not in said
-    wait_until(lambda: set(trio.nodes()) == {1, 2, 3}, "the new ones are gone")
+    wait_until(lambda: set(trio.status()) == {1, 2, 3}, "the new ones are gone")
     trio.run(2, "sh", "-c", "echo on >/root/on; sync /root/on")
     assert trio.run(3, "cat", "/root/on") == "on\n"
     trio.run(1, "rm", "/root/on")
@@ -164,7 +165,7 @@ def test_two_clusters_do_not_see_each_other(pair: tuple[Cluster, Cluster]) -> No
     one.crash(2)
     one.run(1, "sync", "-f", "/root")
     assert other.sees_all(1, 2)
-    assert set(one.nodes()) == {1}
+    assert set(one.status()) == {1}
     one.ssi("net", "partition", "-c", str(one.number), "1", "2")
     other.run(1, "ping", "-c", "1", "-W", "5", "node2")
 

@@ -8,7 +8,8 @@ from collections.abc import Callable
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.fifos import Refused
 from support.ipc import CREAT, EXCL, NOWAIT, QUEUE, SEMAPHORES, UNDO, using
 

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
 
@@ -21,9 +22,9 @@ GETVAL, GETNCNT = 12, 14
 @pytest.fixture
 def trio(shared: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up."""
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
     yield shared
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
 
 
 @pytest.fixture
@@ -119,7 +120,7 @@ def test_the_queues_node_dies(trio: Cluster, key: int) -> None:
             assert refused(lambda gone=gone: one.do("msgsnd", gone, 1, "")) == "EINVAL"  # type: ignore[misc]
         assert refused(lambda: two.do("msgget", key + 0x100, 0)) == "ENOENT"
         # The node is back, gives other identifiers, and uses its former objects.
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
         with using(trio, 3) as [back]:
             assert back.do("msgget", key, 0) == queue
             assert back.do("msgrcv", queue) == [3, "from two" * 100]
@@ -170,7 +171,7 @@ def test_one_home_after_the_other_dies(trio: Cluster, key: int) -> None:
             trio.crash(2)
             assert [third.do("msgrcv", queue)[1] for _ in range(3)] == ["one", "two", "three"]
         assert third.do("semctl", given, 0, GETVAL) == 0
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
         with using(trio, 1) as [back]:
             waiting = back.lock(given)
             waiting.wait_blocked()
@@ -226,7 +227,7 @@ def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
         for doing in waiting:
             doing.wait_blocked()
         trio.run(1, "clusternode_shutdown", "3")
-        wait_until(lambda: set(trio.nodes()) == {1, 2}, "node 3 has left")
+        wait_until(lambda: set(trio.status()) == {1, 2}, "node 3 has left")
         two.do("msgsnd", queue, 2, "waited for")
         assert waiting[0].result() == [2, "waited for"]
         two.do("semop", given, [[0, 1, 0]])

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.marks import slowly
 
 CONFIGS = "/etc/spawndaemon.d"
@@ -38,10 +39,10 @@ def cluster(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def trio(cluster: Cluster) -> Iterator[Cluster]:
     """The three nodes up, and nothing registered; a test may kill nodes."""
-    cluster.restore(1, 2, 3)
+    cluster.reset(1, 2, 3)
     cluster.run(1, "sh", "-c", f"rm -f /var/tmp/kept-* {CONFIGS}/*")
     yield cluster
-    cluster.restore(1, 2, 3)
+    cluster.reset(1, 2, 3)
     for slot in slots(cluster):
         cluster.run(1, "spawndaemon", "-k", "-s", str(slot["slot"]))
     assert read(cluster, TWICE) == []
@@ -56,7 +57,7 @@ def write(cluster: Cluster, path: str, text: str, node: int = 1) -> None:
 def read(cluster: Cluster, path: str) -> list[str]:
     """Return the lines of a file on the root; none if it is not there."""
     return cluster.run(
-        max(cluster.nodes()), "sh", "-c", f"cat {path} 2>/dev/null || true"
+        max(cluster.status()), "sh", "-c", f"cat {path} 2>/dev/null || true"
     ).splitlines()
 
 
@@ -77,7 +78,7 @@ def register(cluster: Cluster, name: str, *options: str, node: int = 1, **more: 
 
 def slots(cluster: Cluster) -> list[dict[str, Any]]:
     """Return the registered slots, as the highest node knows them."""
-    listing = cluster.run(max(cluster.nodes()), "spawndaemon", "-L", "-v", "machine", "processes")
+    listing = cluster.run(max(cluster.status()), "spawndaemon", "-L", "-v", "machine", "processes")
     found: list[dict[str, Any]] = json.loads(listing)
     return found
 
@@ -91,7 +92,7 @@ def slot(cluster: Cluster, name: str) -> dict[str, Any]:
 def processes(cluster: Cluster, name: str) -> list[tuple[int, int]]:
     """Return node and PID of each process of a service, whoever has started it."""
     found = []
-    for node in sorted(cluster.nodes()):
+    for node in sorted(cluster.status()):
         listing = cluster.run(node, "sh", "-c", f"SSI_PROC=local pgrep -f ^kept-{name} || true")
         found += [(node, int(pid)) for pid in listing.split()]
     return found
@@ -112,7 +113,7 @@ def wait_running(cluster: Cluster, name: str) -> tuple[int, int]:
 
 def init_node(cluster: Cluster) -> int:
     """Return where init runs."""
-    return int(next(iter(cluster.nodes().values()))["init_node"])
+    return int(next(iter(cluster.status().values()))["init_node"])
 
 
 def test_a_program_that_dies_runs_again(trio: Cluster) -> None:
@@ -179,7 +180,7 @@ def test_the_registering_node_dies_in_any_phase(trio: Cluster, role: str) -> Non
     assert len(names) <= len(done) + 1
     # A program of the dead node counts as running until keepalive hears of that death.
     wait_until(lambda: all(len(processes(trio, name)) == 1 for name in names), "each runs once")
-    trio.run(min(trio.nodes()), "spawndaemon", "-k", "-d", "/usr/local/sbin/kept")
+    trio.run(min(trio.status()), "spawndaemon", "-k", "-d", "/usr/local/sbin/kept")
 
 
 @pytest.mark.long
@@ -249,7 +250,7 @@ def test_only_what_floats_is_moved(trio: Cluster) -> None:
     wait_until(lambda: slot(trio, "floats")["node"] == other, "it is followed")
     assert wait_running(trio, "floats") == (other, number)
     # Away from its home the program leaves no ghost behind: the slot goes along.
-    trio.add(node)
+    trio.boot(node)
     (third,) = {1, 2, 3} - {node, other}
     trio.run(other, "migrate", str(third), str(number))
     wait_until(lambda: slot(trio, "floats")["node"] == third or slot(trio, "floats")["errors"],
@@ -306,7 +307,7 @@ def test_one_on_each_node(trio: Cluster) -> None:
     path = configure(trio, "1000001", path="/bin/sleep")
     trio.run(1, "spawndaemon", "-o", "-r", path)
     wait_until(lambda: nodes() == [1, 2], "one runs on each node")
-    trio.add(3)
+    trio.boot(3)
     wait_until(lambda: nodes() == [1, 2, 3], "and on one that comes later")
     trio.run(1, "spawndaemon", "-k", "-d", "/bin/sleep", "1000001")
     assert slots(trio) == []

@@ -111,7 +111,7 @@ def test_interrupted_flocks_over_a_slow_network(duo: Cluster, tmp_path: Path) ->
 
 
 def test_data_in_a_mapped_hole_survives_a_crash(duo: Cluster, tmp_path: Path) -> None:
-    duo.restore(1, 2)
+    duo.reset(1, 2)
     program = install_case(duo, "gfs2-fsync-log", tmp_path)
     with crash_after(duo, 2):
         duo.run(2, program, "write")
@@ -119,7 +119,7 @@ def test_data_in_a_mapped_hole_survives_a_crash(duo: Cluster, tmp_path: Path) ->
 
 
 def test_fsync_covers_the_write_of_another_node(duo: Cluster, tmp_path: Path) -> None:
-    duo.restore(1, 2)
+    duo.reset(1, 2)
     with duo.start(1, install_case(duo, "gfs2-fsync-other-node", tmp_path)) as case:
         assert case.stdin
         assert case.stdout
@@ -133,7 +133,7 @@ def test_fsync_covers_the_write_of_another_node(duo: Cluster, tmp_path: Path) ->
 
 @pytest.mark.slow
 def test_requests_for_a_removed_node(duo: Cluster) -> None:
-    duo.restore(1, 2)
+    duo.reset(1, 2)
     script = (CASES / "dlm-lost-with-node.sh").read_text()
     words = ["ssi", "exec", "-c", str(duo.number), "--ramdisk", "1", "--", "sh", "-ec", script]
     case = duo.ssi.person.start(

@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, started
 
 pytestmark = pytest.mark.long
 
@@ -41,7 +42,7 @@ def test_a_member_greets_a_joiner_before_the_lockspace_starts(ssi: Ssi) -> None:
         trio.run(3, "touch", "/root/recovered")
         before = dump(trio, 2).count("receive_start 1:")
         send(trio, 3, "STOP")
-        adding = pool.submit(trio.add, 1)
+        adding = pool.submit(trio.boot, 1)
         wait_until(lambda: dump(trio, 2).count("receive_start 1:") > before, "node1 mounts")
         send(trio, 3, "CONT")
         wait_until(lambda: "receive_start 3:" in dump(trio, 1), "node3 has answered")

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.marks import slowly
 
 pytestmark = pytest.mark.long
@@ -230,10 +231,10 @@ def test_its_former_node_leaves_when_all_has_come(trio: Cluster) -> None:
         later = f"(sleep 3; {' '.join(GO_ON)}) >/dev/null 2>&1 </dev/null &"
         trio.run(3, "setsid", "sh", "-c", later)
         trio.run(1, "clusternode_shutdown", "2")
-        wait_until(lambda: 2 not in trio.nodes(), "node2 has left")
+        wait_until(lambda: 2 not in trio.status(), "node2 has left")
         trio.run(3, "kill", "-USR1", pid)
         assert read_all(process) == ["wait on node3: 0 wrong"]
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
 
 
 @pytest.mark.slow
@@ -246,4 +247,4 @@ def test_the_node_with_its_memory_is_lost(trio: Cluster) -> None:
         trio.run(3, *GO_ON)
         assert read_all(process) == []
         assert process.wait() == 128 + 9
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, run_in_ramdisk, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, started
 from support.marks import slowly
 from support.programs import start_with_passing_obstacle
 
@@ -27,7 +28,7 @@ def pair(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def duo(pair: Cluster) -> Cluster:
     """Both nodes are up."""
-    pair.restore(1, 2)
+    pair.reset(1, 2)
     return pair
 
 
@@ -94,7 +95,7 @@ def test_a_node_that_leaves_takes_no_more_processes(duo: Cluster) -> None:
     with pinned(duo, "signal.signal(1, signal.SIG_IGN); signal.signal(15, signal.SIG_IGN); stay()"):
         duo.run(1, "clusternode_setstate", "2", "SHUTDOWN")
         refused = duo.try_run(1, "migrate", "2", pid)
-        wait_until(lambda: set(duo.nodes()) == {1}, "node2 is off")
+        wait_until(lambda: set(duo.status()) == {1}, "node2 is off")
     assert refused.status == 1
     assert re.search("node2 (is not up|was lost)", refused.err)
     assert duo.run(1, "where_pid", pid) == "1\n"

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.node.services.leveller import programs
-from support.clusters import CPUS, Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import CPUS, Cluster, kill_daemon
 from support.marks import slowly
 from support.packages import install_packages
 
@@ -356,7 +357,7 @@ def test_a_node_that_leaves_is_emptied(calm_trio: Cluster, by: str) -> None:
         if by == "ssi stop":
             stopped = calm_trio.ssi.json("stop", str(calm_trio.number), "3")
             assert (stopped["nodes"], stopped["killed"]) == ([3], [])
-            assert set(calm_trio.nodes()) == {1, 2}
+            assert set(calm_trio.status()) == {1, 2}
         else:
             calm_trio.run(1, "clusternode_shutdown", "3")
         assert set(find_nodes(calm_trio, pids)) <= {1, 2}

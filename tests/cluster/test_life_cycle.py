@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
 from support.families import Parent, move
 
 pytestmark = pytest.mark.reuses
@@ -207,7 +208,7 @@ def test_a_stand_in_that_comes_too_late_is_replaced(trio: Cluster) -> None:
         return run_in_ramdisk(trio, 2, f"test -e /run/ssi/standins/{pid}").status == 0
 
     wait_until(has_record, "ssid starts the stand-in")
-    wait_until(lambda: not has_record(), "ssid has given up", timeout_s=TIMEOUT_S)
+    wait_until(lambda: not has_record(), "ssid has given up", timeout=TIMEOUT_S)
     assert run_in_ramdisk(trio, 2, f"kill -CONT {visitors}").status == 0
     assert shell.communicate(b"\n", timeout=TIMEOUT_S)[0] == b"%d\n" % pid
 
@@ -285,7 +286,7 @@ def test_a_group_is_found_after_its_home_was_away(trio: Cluster, lost: str) -> N
         kill_daemon(trio, 1)
     else:
         trio.crash(1)
-        trio.add(1)
+        trio.boot(1)
     assert trio.run(1, "sh", "-c", NEXT_PID, group).strip() != group
     kill_group(trio, 1, group)
 
@@ -368,7 +369,7 @@ def test_bodies_that_end_while_their_home_returns_leave_no_ghost(trio: Cluster) 
     done = trio.try_run(2, "sh", "-c", start, KILL_WHEN_LISTED, " ".join(pids), ramdisk=True)
     assert done.status == 0, done
     trio.crash(1)
-    trio.add(1)
+    trio.boot(1)
     left = f"cd /proc; ls -d {' '.join(pids)} 2>/dev/null"
     wait_until(lambda: not run_in_ramdisk(trio, 2, left).out, "the bodies have ended")
     wait_until(lambda: not run_in_ramdisk(trio, 1, left).out, "their ghosts have ended")

@@ -11,7 +11,8 @@ import pytest
 
 from ssi.common.addresses import CLUSTER_ADDRESS
 from ssi.host.paths import TOP
-from support.clusters import Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon
 from support.marks import slowly
 
 pytestmark = pytest.mark.reuses
@@ -174,14 +175,14 @@ def test_localhost_outlives_daemons_but_not_the_servers_node(trio: Cluster) -> N
     wait_until(lambda: ask(trio, 2, where) != REFUSED, "the server listens")
     for node in 2, 3:
         kill_daemon(trio, node)
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
     with running(trio, 2, f"keep {where}") as (client, _):
         assert hear(client, prompt=True).startswith("node3")
         trio.crash(3)
         wait_until(lambda: ":7104" not in trio.run(2, "ss", "-tn", "state", "established"), "reset")
         assert hear(client, prompt=True) == "ConnectionAbortedError"
         assert ask(trio, 2, where) == REFUSED
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
     with running(trio, 3, f"serve {where}"):
         assert ask(trio, 2, where).startswith("node3")
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 pytestmark = pytest.mark.reuses
 
@@ -256,7 +257,7 @@ def test_a_common_flock_outlives_the_node_of_the_shell(trio: Cluster) -> None:
     assert trio.try_run(1, "flock", "-n", "/root/common", "true").status == 1
     trio.run(2, "pkill", "-x", "sleep")
     trio.run(1, "flock", "-w", "20", "/root/common", "rm", "/root/common", "/root/has")
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
 
 
 def test_a_running_program_is_not_written_to(trio: Cluster) -> None:

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 
 pytestmark = pytest.mark.long
 
@@ -64,7 +65,7 @@ def test_follows_until_interrupted(trio: Cluster) -> None:
     for _ in range(2):
         trio.run(1, "true")
         trio.crash(3)
-        trio.add(3)
+        trio.boot(3)
     line = json.loads(following.stdout.readline())
     assert line["node"] in {None, 1, 2, 3}
     while "node3" not in line["text"]:

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.programs import install
 
 logger = logging.getLogger(__name__)

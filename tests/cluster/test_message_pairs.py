@@ -8,7 +8,8 @@ import itertools
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, kill_daemon, set_fault, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon, set_fault
 from support.pairs import HEAD, SAID, Pair
 
 pytestmark = pytest.mark.reuses
@@ -280,7 +281,7 @@ def test_the_node_of_the_other_end_dies(trio: Cluster) -> None:
     trio.crash(1)
     wait_until(
         lambda: len(trio.try_run(3, "cat", OVER).out.split()) == len(KINDS), "they hear",
-        timeout_s=120,
+        timeout=120,
     )  # fmt: skip
     # As in one kernel the end is a reset if something was still to be read there.
     ends = set(trio.run(3, "cat", OVER).split())

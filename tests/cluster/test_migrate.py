@@ -13,7 +13,8 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.node.migration.criu import criu
-from support.clusters import Cluster, Ssi, run_in_ramdisk, set_fault, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, set_fault, started
 from support.families import check_stays
 from support.marks import slowly
 from support.programs import install, render_sleep
@@ -421,7 +422,7 @@ def test_a_process_that_moved_while_stopped_ends_without_continuing(trio, end):
         else:
             trio.crash(2)
         assert parent.say("ended") == "ended -9"
-    trio.restore(1, 2, 3)
+    trio.reset(1, 2, 3)
 
 
 SERVER = """\

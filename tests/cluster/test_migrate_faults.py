@@ -13,7 +13,8 @@ from collections.abc import Sequence
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import FIND_DAEMON, Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import FIND_DAEMON, Cluster
 from support.deaths import crash_at, die_at
 from support.marks import slowly
 
@@ -175,7 +176,7 @@ def check_moves(trio: Cluster, kind: str, *words: str) -> None:
 
 def check_cases(trio: Cluster, cases: list[Case], *words: str) -> None:
     start_moves(trio, *words, orders=[case.order for case in cases])
-    wait_until(lambda: has_ended(read_moves(trio)), "all is done", timeout_s=800)
+    wait_until(lambda: has_ended(read_moves(trio)), "all is done", timeout=800)
     said = read_moves(trio)
     # pytest would show only the first lines.
     assert len(said) == len(cases) + 1, "\n".join(said[-20:])
@@ -196,7 +197,7 @@ COUNT_FDS = FIND_DAEMON + "ls /proc/$daemon/fd | wc -l"
 
 def test_the_first_processes_arrive_on_a_node_at_once(trio: Cluster) -> None:
     trio.crash(3)
-    trio.add(3)
+    trio.boot(3)
     script = """
         for i in 1 2 3 4; do sleep 600 </dev/null >/dev/null 2>&1 & pids="$pids $!"; done
         for pid in $pids; do migrate 3 $pid && where_pid $pid & done | cat
@@ -219,14 +220,14 @@ def test_many_moves_of_several_at_once(trio: Cluster) -> None:
         # Node 1 has the parent, which sees the deaths.
         node = chance.choice((2, 3))
         trio.crash(node)
-        trio.add(node)
+        trio.boot(node)
         lost += 1
-        with contextlib.suppress(AssertionError):
-            wait_until(lambda: has_ended(read_moves(trio)), "some time", timeout_s=EVERY_S)
+        with contextlib.suppress(TimeoutError):
+            wait_until(lambda: has_ended(read_moves(trio)), "some time", timeout=EVERY_S)
     *wrong, last = read_moves(trio)
     assert not wrong
     logger.info("%s of %d have moved, ended; node lost %d times", last, MANY, lost)
-    assert set(trio.nodes()) == set(NODES)
+    assert set(trio.status()) == set(NODES)
     check_settled(trio)
     assert int(trio.ssi(*words)) <= before + 8
 
@@ -329,7 +330,7 @@ def test_a_node_dies(trio: Cluster, way: str, point: str, who: str, outcome: str
         wait_until(lambda: counter.check() == (source if outcome == STAYS else target), outcome)
         assert trio.run(counter.node, "where_pid", counter.pid) == f"{counter.check()}\n"
         trio.run(counter.node, "kill", "-9", counter.pid)
-    trio.restore(*NODES)
+    trio.reset(*NODES)
     check_settled(trio)
 
 
@@ -346,7 +347,7 @@ def test_the_node_it_came_from_is_lost(trio: Cluster) -> None:
     check_orphan(trio, counter, 3)
     trio.run(2, "kill", "-STOP", counter.pid)
     trio.run(2, "kill", "-CONT", counter.pid)
-    trio.restore(*NODES)
+    trio.reset(*NODES)
     for node in (3, 2, 1, 2):
         trio.run(1, "migrate", str(node), counter.pid)
         check_orphan(trio, counter, node)
@@ -358,7 +359,7 @@ def test_the_node_it_came_from_is_lost(trio: Cluster) -> None:
 def check_orphan(cluster: Cluster, counter: Counter, node: int) -> None:
     """Check that the orphan runs on the given node, and that all nodes know it."""
     wait_until(lambda: counter.check() == node, f"it runs on node{node}")
-    others = (3, 2) if 1 not in cluster.nodes() else NODES
+    others = (3, 2) if 1 not in cluster.status() else NODES
     for other in others:
         assert cluster.run(other, "where_pid", counter.pid) == f"{node}\n"
         cluster.run(other, "kill", "-0", counter.pid)

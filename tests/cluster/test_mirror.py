@@ -10,7 +10,8 @@ import struct
 import pytest
 
 from ssi.host.disk import _data_runs
-from support.clusters import kill_daemon, run_in_ramdisk, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import kill_daemon, run_in_ramdisk, started
 from support.journal import check_records, start_writers, wait_for_records
 
 BLOCK = 1 << 20
@@ -74,7 +75,7 @@ def test_each_half_dies_in_turn_and_no_record_is_lost(mirrored):
     mirrored.crash(1)
     go_on(writers, 2, 3)
     assert states(mirrored) == ["missing", "leader"]
-    mirrored.add(1)
+    mirrored.boot(1)
     wait_until(lambda: states(mirrored) == ["whole", "leader"], "node1's half has caught up")
     mirrored.crash(2)
     go_on(writers, 3)
@@ -91,8 +92,8 @@ def test_a_half_with_bad_blocks_is_whole_only_after_a_copy(ssi):
         pair.crash(2)
         wait_until(lambda: not is_whole(), "node2's half is missing")
         spoil(half, 8)  # gfs2 leaves the first 64 KiB alone
-        pair.add(2)
-        wait_until(is_whole, "node2's half has caught up", timeout_s=500)
+        pair.boot(2)
+        wait_until(is_whole, "node2's half has caught up", timeout=500)
         with half.open("rb") as file:
             assert b"old" not in file.read(8192)
         assert count_lists(pair, 1) == (2, 0)
@@ -106,10 +107,10 @@ def test_the_halves_are_equal_after_splits_and_a_killed_daemon(mirrored):
         mirrored.ssi(
             "net", "-c", str(mirrored.number), "partition", str(victim), "{},{}".format(*others)
         )
-        wait_until(lambda: len(mirrored.nodes()) == 2, "the lone node is fenced")
+        wait_until(lambda: len(mirrored.status()) == 2, "the lone node is fenced")
         go_on(writers, 3)
         kill_daemon(mirrored, others[0])
-        mirrored.restore(1, 2, 3)
+        mirrored.reset(1, 2, 3)
         wait_until(lambda: "whole" in states(mirrored), "the half has caught up")
     assert not check_records(mirrored, writers, reader=1)
     mirrored.run(3, "onall", "sync")
@@ -119,11 +120,11 @@ def test_the_halves_are_equal_after_splits_and_a_killed_daemon(mirrored):
 @pytest.mark.slow
 def test_a_reboot_and_a_stop_keep_the_newer_half(mirrored):
     ssi, number = mirrored.ssi, str(mirrored.number)
-    before = mirrored.nodes()[3]["pid"]
+    before = mirrored.status()[3]["pid"]
     mirrored.try_run(3, "sh", "-c", "echo one >kept; reboot")
-    wait_until(lambda: mirrored.nodes().get(3, {}).get("pid", before) != before, "a new boot")
+    wait_until(lambda: mirrored.status().get(3, {}).get("pid", before) != before, "a new boot")
     wait_until(
-        lambda: [n["state"] for n in mirrored.nodes().values()] == ["ready"] * 3, "all are up"
+        lambda: [n["state"] for n in mirrored.status().values()] == ["ready"] * 3, "all are up"
     )
     assert sorted(states(mirrored)) == ["leader", "whole"]
     assert ssi.json("stop", number, "1")["killed"] == []
@@ -136,5 +137,5 @@ def test_a_reboot_and_a_stop_keep_the_newer_half(mirrored):
 @pytest.mark.slow
 def test_the_cluster_ends_with_its_last_half(mirrored):
     mirrored.crash(1, 2)
-    wait_until(lambda: not mirrored.nodes(), "node3 has switched off")
+    wait_until(lambda: not mirrored.status(), "node3 has switched off")
     assert "no node with a whole half" in mirrored.ssi("ls")

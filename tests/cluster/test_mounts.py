@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import Cluster, Ssi, answers, kill_daemon, run_in_ramdisk, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, answers, kill_daemon, run_in_ramdisk, started
 from support.packages import install_packages
 from support.terminal import PASSWORD, attached
 
@@ -19,7 +20,7 @@ def sh(cluster: Cluster, node: int, script: str) -> str:
 
 def find_mounted(cluster: Cluster, target: str) -> list[int]:
     """Return the nodes that have a mount on `target`."""
-    return [n for n in sorted(cluster.nodes()) if not cluster.try_run(n, "findmnt", target).status]
+    return [n for n in sorted(cluster.status()) if not cluster.try_run(n, "findmnt", target).status]
 
 
 def read_log(cluster: Cluster, node: int) -> str:
@@ -117,7 +118,7 @@ def test_a_boot_applies_settings_and_mounts_and_a_crash_ends_logins(trio: Cluste
         assert "node3" in trio.run(2, "w")
         trio.crash(3)
     wait_until(lambda: not trio.run(2, "who"), "the login has gone with its node")
-    trio.add(3)
+    trio.boot(3)
 
     keys = "vm.max_map_count", *(f"net.ipv4.conf.{one}.log_martians" for one in ("all", "lo"))
     assert trio.run(3, "sysctl", "-n", *keys).split() == ["262144", "1", "0"]
@@ -168,7 +169,7 @@ def test_a_booting_node_skips_a_line_that_was_unmounted(trio: Cluster) -> None:
     assert find_mounted(trio, "/srv/b") == [1, 2, 3]
     trio.run(2, "umount", "/srv/b")
     trio.crash(3)
-    trio.add(3)
+    trio.boot(3)
     assert find_mounted(trio, "/srv/b") == []
     sh(trio, 1, ": >/etc/fstab")
 
@@ -219,7 +220,7 @@ def test_the_next_node_takes_a_disk_over_before_its_service(trio: Cluster) -> No
     wait_until(lambda: "node3" in trio.try_run(3, "cat", "/srv/held/starts").out, "node 3 writes")
     assert sh(trio, 3, "cat /srv/held/starts") == "node2\nnode3\n"
     assert sh(trio, 3, "tune2fs -l /dev/loop0 | grep '^Mount count'").split()[-1] == "1"
-    trio.add(2)
+    trio.boot(2)
     assert find_mounted(trio, "/srv/held") == [3]
     assert "is mounted on node 3" in trio.try_run(2, "umount", "/srv/held").err
     sh(trio, 3, "systemctl stop writer; mount --bind /srv/held /mnt")
@@ -251,7 +252,7 @@ def test_an_nfs_mount_is_on_all_nodes(ssi: Ssi) -> None:
         sh(cluster, 2, "systemctl restart nfs-ganesha; mkdir /srv/far")
         wait_until(lambda: not cluster.try_run(2, "nc", "-z", "node1", "2049").status, "it serves")
         sh(cluster, 2, "mount node1:/memory /srv/far; echo here >/srv/far/file")
-        cluster.add(3)
+        cluster.boot(3)
         assert [cluster.run(node, "cat", "/srv/far/file") for node in NODES] == ["here\n"] * 3
         assert sh(cluster, 3, "stat -fc %T /srv/far") == "nfs\n"
         cluster.run(3, "umount", "/srv/far")

@@ -6,7 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ssi.node.base.processes import URGENT
-from support.clusters import FIND_DAEMON, run_in_ramdisk, set_fault, wait_until
+from ssi.testing import wait_until
+from support.clusters import FIND_DAEMON, run_in_ramdisk, set_fault
 from support.families import PROGRAM, Parent, check_empty, check_stays, move
 
 pytestmark = pytest.mark.reuses

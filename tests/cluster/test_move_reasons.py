@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.talks import read_line
 
 pytestmark = pytest.mark.reuses

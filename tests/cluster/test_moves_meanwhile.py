@@ -9,7 +9,8 @@ import pytest
 
 from ssi.common.addresses import node_address
 from ssi.host.paths import TOP
-from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, stop_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, stop_daemon
 from support.marks import slowly
 from support.programs import install
 

@@ -7,7 +7,8 @@ from functools import partial
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 
 NODES = (1, 2, 3)
 
@@ -171,7 +172,7 @@ def test_a_node_begins_with_an_empty_run(trio: Cluster) -> None:
     before = trio.run(3, "ls", "-A", "/run").split()
     trio.crash(3)
     assert trio.run(1, "cat", "/cluster/node3/run/a/b/c") == "1\n"
-    trio.add(3)
+    trio.boot(3)
     assert set(trio.run(3, "ls", "-A", "/run").split()) <= set(before) - {"a", ".d"}
 
     def tidied() -> bool:

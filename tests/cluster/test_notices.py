@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, kill_daemon, stop_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon, stop_daemon
 from support.packages import install_packages
 
 pytestmark = [pytest.mark.reuses, pytest.mark.timeout(240)]
@@ -228,6 +229,6 @@ def test_nodes_come_and_go(trio: Cluster) -> None:
     trio.crash(3)
     assert watchers[0].hear() == "- Q_OVERFLOW - 0"
     trio.run(2, "touch", f"{DIRECTORY}/two")
-    trio.add(3)
+    trio.boot(3)
     trio.run(3, "touch", f"{DIRECTORY}/three")
     assert [watchers[0].hear().split()[2] for _ in "12"] == ["two", "three"]

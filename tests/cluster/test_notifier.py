@@ -7,7 +7,8 @@ import shlex
 
 import pytest
 
-from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, set_fault, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, set_fault, started
 from support.programs import render_sleep
 
 # While node 2 is silent, each lookup of an unknown PID takes two seconds, one after the other.
@@ -53,7 +54,7 @@ def test_a_new_daemon_answers_the_lookup(cluster):
     set_fault(cluster, 3, "arrival-begun wait")
     cluster.run(1, "sh", "-c", f"migrate 3 {moving} >/dev/null 2>&1 &")
     is_killed = "test", "-e", "/root/killed"
-    wait_until(lambda: cluster.try_run(1, *is_killed).status == 0, "the kill", timeout_s=120)
+    wait_until(lambda: cluster.try_run(1, *is_killed).status == 0, "the kill", timeout=120)
     wait_until(lambda: answers(cluster, 3), "node 3 has a new daemon")
     assert cluster.run(3, "ps", "-o", "comm=", moving, staying) == "sleep\nsleep\n"
 

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.terminal import PASSWORD, Terminal, attached
 
 pytestmark = pytest.mark.long
@@ -34,10 +35,10 @@ def cluster(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def trio(cluster: Cluster) -> Iterator[Cluster]:
     """The three nodes up; a test may crash some."""
-    cluster.restore(1, 2, 3)
+    cluster.reset(1, 2, 3)
     cluster.run(1, "rm", "-f", GO)
     yield cluster
-    cluster.restore(1, 2, 3)
+    cluster.reset(1, 2, 3)
     wait_until(lambda: not sleepers(cluster), "no command is left")
 
 
@@ -45,7 +46,7 @@ def trio(cluster: Cluster) -> Iterator[Cluster]:
 def shell(trio: Cluster) -> Iterator[Terminal]:
     """A terminal with a root shell on node 1."""
     trio.crash(1)
-    trio.add(1)
+    trio.boot(1)
     with attached(trio, 1) as terminal:
         terminal.log_in()
         yield terminal
@@ -224,7 +225,7 @@ def test_who_is_killed_takes_his_commands_along(trio: Cluster) -> None:
     wait_here(process, 1, 2, 3)
     trio.run(1, "pkill", "-KILL", "-x", "onall")
     process.wait(timeout=30)
-    wait_until(lambda: not sleepers(trio), "all have ended", timeout_s=15)
+    wait_until(lambda: not sleepers(trio), "all have ended", timeout=15)
 
 
 @pytest.mark.slow

@@ -12,7 +12,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.fifos import BRIDGE, PORTS, Actor, Refused, acting
 from support.terminal import PASSWORD, attached
 
@@ -114,7 +115,7 @@ def set_up(cluster: Cluster, node: int) -> None:
 @pytest.fixture
 def trio(own: Cluster) -> Cluster:
     """The three nodes, all up."""
-    own.restore(1, 2, 3)
+    own.reset(1, 2, 3)
     return own
 
 
@@ -281,7 +282,7 @@ def test_its_home_dies(trio: Cluster) -> None:
             # The process moves as before.
             for one in (fd, master, own_slave):
                 visitor.do("close", one)
-            trio.restore(1, 2, 3)
+            trio.reset(1, 2, 3)
             set_up(trio, 3)
             assert read_disk(visitor) == "node3"
         finally:

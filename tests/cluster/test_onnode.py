@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from ssi.testing import wait_until
 from support.clusters import (
     FIND_DAEMON,
     Cluster,
@@ -19,7 +20,6 @@ from support.clusters import (
     set_fault,
     started,
     stop_daemon,
-    wait_until,
 )
 
 
@@ -435,9 +435,9 @@ def losing(ssi: Ssi) -> Iterator[Cluster]:
 @pytest.fixture
 def own(losing: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up."""
-    losing.restore(1, 2, 3)
+    losing.reset(1, 2, 3)
     yield losing
-    losing.restore(1, 2, 3)
+    losing.reset(1, 2, 3)
 
 
 def start_bash(cluster: Cluster, node: int, script: str) -> subprocess.Popen[bytes]:
@@ -481,7 +481,7 @@ def test_a_body_outlives_its_home_and_keeps_its_pid(own: Cluster) -> None:
     process.wait()
     wait_until(lambda: own.run(3, "ps", "-o", "ppid=", "-p", pid).strip() == "1", "a new parent")
     assert own.run(2, "where_pid", pid) == "3\n"
-    own.add(1)
+    own.boot(1)
     wait_until(lambda: own.try_run(1, "test", "-d", f"/proc/{pid}").status == 0, "a ghost again")
     assert own.run(1, "where_pid", pid) == "3\n"
     own.run(1, "kill", "-KILL", pid)

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.terminal import PASSWORD, Terminal, attached
 
 pytestmark = pytest.mark.long

@@ -6,7 +6,8 @@ from __future__ import annotations
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, kill_daemon, set_fault, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon, set_fault
 from support.pairs import HEAD, SAID, Pair
 
 pytestmark = pytest.mark.reuses
@@ -362,8 +363,8 @@ def test_a_node_dies(trio: Cluster, script: str, dies: int, file: str, lasts: st
     trio.run(1, "sh", "-c", f"cd /; setsid python3 /root/dies.py </dev/null >{SAID} 2>&1 &")
     wait_until(lambda: "away" in trio.try_run(3, "cat", SAID).out, "it is away")
     trio.crash(dies)
-    wait_until(lambda: trio.try_run(3, "cat", file).out.endswith(lasts), "it hears", timeout_s=120)
-    trio.restore(1, 2, 3)
+    wait_until(lambda: trio.try_run(3, "cat", file).out.endswith(lasts), "it hears", timeout=120)
+    trio.reset(1, 2, 3)
 
 
 CLOSES_AT_HOME = """

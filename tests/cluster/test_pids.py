@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.programs import install
 
 pytestmark = pytest.mark.long

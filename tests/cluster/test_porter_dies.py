@@ -9,15 +9,9 @@ import shlex
 
 import pytest
 
+from ssi.testing import wait_until
 from support import ipc, queues
-from support.clusters import (
-    FIND_PORTER,
-    Cluster,
-    find_porter,
-    run_in_ramdisk,
-    set_fault,
-    wait_until,
-)
+from support.clusters import FIND_PORTER, Cluster, find_porter, run_in_ramdisk, set_fault
 from support.fifos import Doing, Refused, acting
 
 pytestmark = pytest.mark.reuses
@@ -88,7 +82,7 @@ def test_a_fifo_whose_heir_loses_its_porter(shared: Cluster) -> None:
             writer.do("write", writer.do("open", path, os.O_WRONLY | os.O_NONBLOCK), "word")
             assert waiting.result() == "word"
         finally:
-            shared.restore(1, 2, 3)
+            shared.reset(1, 2, 3)
 
 
 def test_a_queue_whose_heir_loses_its_porter(shared: Cluster) -> None:
@@ -100,7 +94,7 @@ def test_a_queue_whose_heir_loses_its_porter(shared: Cluster) -> None:
             assert actor.do("msgrcv", queue) == [1, "word"]
             actor.do("rmid", ipc.QUEUE, queue)
         finally:
-            shared.restore(1, 2, 3)
+            shared.reset(1, 2, 3)
 
 
 def test_a_device(shared: Cluster) -> None:
@@ -156,7 +150,7 @@ def test_no_heir_gets_the_old_messages_of_a_queue(shared: Cluster) -> None:
         assert count_snapshots() == 1
         kill_porter(shared, 2)
         assert home.do("receive", queue) == [0, "once"]
-        wait_until(lambda: not count_snapshots(), "node 1 forgets the snapshot", timeout_s=30)
+        wait_until(lambda: not count_snapshots(), "node 1 forgets the snapshot", timeout=30)
         home.do("unlink", "/stale-queue")
 
 

@@ -13,13 +13,8 @@ from typing import Any
 
 import pytest
 
-from support.clusters import (
-    Cluster,
-    answers,
-    kill_daemon,
-    stop_daemon,
-    wait_until,
-)
+from ssi.testing import wait_until
+from support.clusters import Cluster, answers, kill_daemon, stop_daemon
 from support.fifos import Doing, Refused
 from support.queues import CREAT, EXCL, RDWR, using
 
@@ -34,7 +29,7 @@ NOBODY = 65534
 @pytest.fixture(autouse=True)
 def whole(shared: Cluster) -> None:
     """All nodes are up, whatever the test before has done."""
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
 
 
 @pytest.fixture
@@ -315,12 +310,12 @@ def test_who_uses_it_dies(shared: Cluster, name: str) -> None:
         using_it = third.do("open", name)
         third.begin("receive", using_it).wait_blocked()
         shared.crash(3)
-        wait_until(lambda: shared.nodes()[1]["members"] == [1, 2], "its death is confirmed")
+        wait_until(lambda: shared.status()[1]["members"] == [1, 2], "its death is confirmed")
         ours = two.do("open", name)  # the home's porter answers after it has heard of the death
         for text in ("a", "b"):
             one.do("send", kept, text)
         assert two.do("receive", ours)[1] == "a"
-        shared.restore(1, 2, 3)
+        shared.reset(1, 2, 3)
         shared.crash(1)
         assert two.do("receive", ours) == [0, "b"]
         whole = two.do("open", name + "large")

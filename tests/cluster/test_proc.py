@@ -11,7 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import CPUS, Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import CPUS, Cluster, kill_daemon
 
 pytestmark = pytest.mark.reuses
 
@@ -130,8 +131,8 @@ def test_a_process_that_is_not_at_home_is_shown_where_it_runs(trio: Cluster) -> 
 def test_start_times_before_the_readers_boot(trio: Cluster, alices: Target) -> None:
     time.sleep(3)
     trio.crash(2)
-    trio.add(2)
-    trio.restore(1, 2, 3)
+    trio.boot(2)
+    trio.reset(1, 2, 3)
 
     def seconds_of(node: int, *words: str) -> int:
         return int(trio.run(node, "date", "+%s", "-d", trio.run(node, *words).strip()))
@@ -279,7 +280,7 @@ def test_processes_end_with_their_node(trio: Cluster, alices: Target) -> None:
             "nor to be found",
         )
     finally:
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
 
 
 @pytest.mark.slow

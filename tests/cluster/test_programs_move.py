@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from support.clusters import Cluster, Result, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Result, Ssi, started
 from support.packages import install_packages
 from support.programs import install
 from support.terminal import PASSWORD, Terminal, attached

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from support.clusters import Cluster, Result, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Result, kill_daemon
 from support.programs import render_sleep
 
 pytestmark = pytest.mark.long

@@ -10,7 +10,8 @@ import urllib.request
 import pytest
 
 from ssi.common.addresses import NETWORK6
-from support.clusters import Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Ssi, started
 from support.deaths import SET
 from support.wires import has_ipv6
 

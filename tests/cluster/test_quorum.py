@@ -12,12 +12,13 @@ import subprocess
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.person import Person
 
 
 def rings(cluster: Cluster) -> dict[int, list[int]]:
-    return {node: state["ring"] for node, state in cluster.nodes().items()}
+    return {node: state["ring"] for node, state in cluster.status().items()}
 
 
 @pytest.mark.slow
@@ -42,7 +43,7 @@ def test_joiners_that_see_only_each_other_wait(ssi: Ssi) -> None:
             "corosync-quorumtool | grep Quorate:; grep -c gfs2 /proc/mounts; true",
         )
         assert quorate.split() == ["Quorate:", "No", "0"]
-        assert {n: s["state"] for n, s in cluster.nodes().items()} == {
+        assert {n: s["state"] for n, s in cluster.status().items()} == {
             1: "ready", 2: "ring", 3: "ring",
         }  # fmt: skip
         cluster.run(1, "sh", "-c", "echo alive >/root/alive; sync /root/alive")
@@ -54,7 +55,7 @@ def test_joiners_that_see_only_each_other_wait(ssi: Ssi) -> None:
 def test_the_larger_side_of_a_split_lives(trio: Cluster) -> None:
     trio.ssi("net", "-c", str(trio.number), "partition", "1", "2,3")
     trio.run(2, "sh", "-c", "echo 2 >/root/split; sync /root/split")
-    wait_until(lambda: set(trio.nodes()) == {2, 3}, "node1 is dead")
+    wait_until(lambda: set(trio.status()) == {2, 3}, "node1 is dead")
     trio.run(3, "rm", "/root/split")
 
 
@@ -64,7 +65,7 @@ def test_of_two_one_lives(trio: Cluster) -> None:
     wait_until(lambda: trio.sees_all(1, 2), "node3 is out of the ring")
     trio.ssi("net", "-c", str(trio.number), "partition", "1", "2")
     trio.run(1, "sh", "-c", "echo 1 >/root/split; sync /root/split")
-    wait_until(lambda: set(trio.nodes()) == {1}, "node2 is dead")
+    wait_until(lambda: set(trio.status()) == {1}, "node2 is dead")
     trio.run(1, "rm", "/root/split")
 
 
@@ -73,17 +74,17 @@ def test_of_three_sides_one_lives(trio: Cluster) -> None:
     """All sides ask at once, and a loser is not dead yet when the next side is judged."""
     trio.ssi("net", "-c", str(trio.number), "partition", "1", "2", "3")
     trio.run(1, "sh", "-c", "echo 1 >/root/split; sync /root/split")
-    wait_until(lambda: set(trio.nodes()) == {1}, "nodes 2 and 3 are dead")
+    wait_until(lambda: set(trio.status()) == {1}, "nodes 2 and 3 are dead")
     trio.run(1, "rm", "/root/split")
 
 
 @pytest.mark.slow
 def test_a_hanging_majority_does_not_outvote_the_one_that_works(trio: Cluster) -> None:
-    groups = [str(trio.nodes()[node]["pid"]) for node in (1, 2)]
+    groups = [str(trio.status()[node]["pid"]) for node in (1, 2)]
     for group in groups:
         subprocess.run(["pkill", "-STOP", "-g", group], check=True)
     trio.run(3, "sh", "-c", "echo 3 >/root/split; sync /root/split")
-    wait_until(lambda: set(trio.nodes()) == {3}, "nodes 1 and 2 are dead")
+    wait_until(lambda: set(trio.status()) == {3}, "nodes 1 and 2 are dead")
     trio.run(3, "rm", "/root/split")
 
 
@@ -109,7 +110,7 @@ def test_messages_that_are_late_or_lost_do_no_harm(trio: Cluster) -> None:
     for node in (1, 2, 3):
         trio.run(node, "sh", "-c", f"for i in 1 2 3; do echo {node} >>/root/late; done")
     assert len(trio.run(1, "cat", "/root/late").split()) == 9
-    assert set(trio.nodes()) == {1, 2, 3}
+    assert set(trio.status()) == {1, 2, 3}
     trio.run(1, "rm", "/root/late")
 
 

@@ -7,7 +7,8 @@ import json
 
 import pytest
 
-from support.clusters import started, wait_until
+from ssi.testing import wait_until
+from support.clusters import started
 
 USER = ("setpriv", "--reuid=1000", "--regid=1000", "--clear-groups", "env", "--chdir=/")
 DLM = 21064

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.packages import install_packages
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
@@ -47,7 +48,7 @@ each_server = pytest.mark.parametrize("package", SERVERS)
 def trio(ssi: Ssi) -> Iterator[Cluster]:
     """Three nodes; node 1 runs init, and node 2 installs the packages."""
     with started(ssi, 3, "-m", "1200") as cluster:
-        install_packages(cluster, *SERVERS, *CLIENTS, *RECOMMENDED, node=2, timeout_s=2400)
+        install_packages(cluster, *SERVERS, *CLIENTS, *RECOMMENDED, node=2)
         cluster.run(2, "sh", "-c", "useradd -m guest; echo guest:guest | chpasswd; sync")
         yield cluster
 
@@ -58,8 +59,8 @@ def answers(cluster: Cluster, package: str, node: int) -> bool:
 
 def wait_answers(cluster: Cluster, package: str) -> None:
     """Under systemd too, a service of Type=simple may not listen yet when its start returns."""
-    first, *others = sorted(cluster.nodes())
-    wait_until(lambda: answers(cluster, package, first), f"{package} answers", timeout_s=300)
+    first, *others = sorted(cluster.status())
+    wait_until(lambda: answers(cluster, package, first), f"{package} answers", timeout=300)
     for node in others:
         cluster.run(node, "timeout", "20", "sh", "-c", SERVERS[package][1])
 

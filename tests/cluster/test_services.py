@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.packages import install_packages
 
 pytestmark = pytest.mark.long
@@ -33,7 +34,7 @@ def trio(ssi: Ssi) -> Iterator[Cluster]:
 def running(cluster: Cluster, *names: str) -> dict[str, list[int]]:
     """Return on which nodes daemons of these names run."""
     found: dict[str, list[int]] = {name: [] for name in names}
-    for node in sorted(cluster.nodes()):
+    for node in sorted(cluster.status()):
         living = "SSI_PROC=local ps -eo state=,comm= | grep -v ^Z"
         words = cluster.run(node, "sh", "-c", living).split()
         for name in set(words) & set(names):
@@ -47,7 +48,7 @@ def init_node(cluster: Cluster) -> int:
 
     def is_known() -> bool:
         found.clear()
-        found.update(int(row["init_node"]) for row in cluster.nodes().values())
+        found.update(int(row["init_node"]) for row in cluster.status().values())
         return len(found) == 1
 
     wait_until(is_known, "the nodes name one init node")
@@ -191,12 +192,12 @@ def test_the_next_node_takes_services_over(trio: Cluster) -> None:
     wait_services(trio)
     wait_until(lambda: trio.try_run(left, *afar).out not in {"", stray}, "the service runs anew")
     assert stray.strip() not in trio.run(left, *afar).split()
-    trio.add(first)
+    trio.boot(first)
     wait_services(trio, sshd=[1, 2, 3])
     # Root has never logged in.
     trio.run(left, "rm", "-f", "/root/job")
     wait_until(lambda: trio.try_run(left, "test", "-s", "/root/job").status == 0,
-               "cron has run root's job", timeout_s=90)  # fmt: skip
+               "cron has run root's job", timeout=90)  # fmt: skip
 
 
 SHOW = """\
@@ -350,7 +351,7 @@ def test_a_script_without_the_lsb_functions_runs_once(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", install, given=PLAIN.encode())
     wait_until(lambda: pids(trio, "plaind"), "init has started the service")
     first, init = pids(trio, "plaind"), init_node(trio)
-    other = max(set(trio.nodes()) - {init})
+    other = max(set(trio.status()) - {init})
     trio.run(other, "service", "plain", "start")
     trio.run(other, "invoke-rc.d", "plain", "start")
     assert pids(trio, "plaind") == first

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.marks import slowly
 
 pytestmark = pytest.mark.reuses
@@ -285,7 +286,7 @@ def test_it_lives_as_long_as_the_cluster(ssi: Ssi) -> None:
     with started(ssi, 2) as cluster:
         cluster.run(2, "sh", "-c", "echo kept >/dev/shm/kept")
         cluster.crash(1)
-        cluster.add(1)
+        cluster.boot(1)
         assert cluster.run(1, "cat", "/dev/shm/kept") == "kept\n"
         ssi("stop", str(cluster.number))
         ssi("start", "2", "-c", str(cluster.number), *ssi.images.options)

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.terminal import PASSWORD, attached
 
 pytestmark = pytest.mark.long
@@ -59,7 +60,7 @@ def test_shutdown_takes_all_down(duo: Cluster) -> None:
         terminal.type("shutdown now\r")
         terminal.expect("The cluster is going down for power-off NOW!")
         terminal.end()
-    wait_until(lambda: not is_running(duo), "the cluster is gone", timeout_s=DOWN_S)
+    wait_until(lambda: not is_running(duo), "the cluster is gone", timeout=DOWN_S)
     check_order(duo)
 
 
@@ -75,9 +76,9 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
         terminal.expect("login: ")
         terminal.leave()
     wait_until(
-        lambda: [row["state"] for row in duo.nodes().values()] == ["ready", "ready"]
+        lambda: [row["state"] for row in duo.status().values()] == ["ready", "ready"]
         and [duo.try_run(n, "cat", "/proc/sys/kernel/random/boot_id").out for n in (1, 2)] != boots,
-        "both nodes are up again", timeout_s=DOWN_S,
+        "both nodes are up again", timeout=DOWN_S,
     )  # fmt: skip
     duo.run(2, "ls", "/root/stays")
     assert duo.run(2, "cluster") == "1-2\n"
@@ -86,13 +87,13 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
 
 
 def test_a_node_that_fails_at_a_reboot_takes_no_other_node_along(duo: Cluster) -> None:
-    before = duo.nodes()[2]["pid"]
+    before = duo.status()[2]["pid"]
     duo.try_run(1, "reboot")
     wait_until(
-        lambda: duo.nodes().get(2, {}).get("pid", before) != before, "node2 boots", timeout_s=DOWN_S
+        lambda: duo.status().get(2, {}).get("pid", before) != before, "node2 boots", timeout=DOWN_S
     )
-    os.killpg(duo.nodes()[2]["pid"], signal.SIGKILL)
-    wait_until(lambda: [row["state"] for row in duo.nodes().values()] == ["ready"], "node1 is up")
+    os.killpg(duo.status()[2]["pid"], signal.SIGKILL)
+    wait_until(lambda: [row["state"] for row in duo.status().values()] == ["ready"], "node1 is up")
     assert duo.run(1, "cluster") == "1\n"
     assert "node2 was lost" in duo.try_run(2, "true").err
 
@@ -121,7 +122,7 @@ def test_ctrl_alt_del_does_what_inittab_says(duo: Cluster) -> None:
     duo.run(1, "telinit", "q")
     # So the kernel tells PID 1 of the keys.
     duo.try_run(2, "kill", "-INT", "1")
-    wait_until(lambda: not is_running(duo), "the cluster is gone", timeout_s=DOWN_S)
+    wait_until(lambda: not is_running(duo), "the cluster is gone", timeout=DOWN_S)
     check_order(duo)
 
 
@@ -164,17 +165,17 @@ def test_one_node_leaves_in_order(duo: Cluster) -> None:
     wait_for_consoles(duo, "the service runs")
     # The init node leaves: its clusterwide duties go to the other node.
     duo.run(2, "clusternode_shutdown", "1")
-    wait_until(lambda: set(duo.nodes()) == {2}, "node1 is off")
+    wait_until(lambda: set(duo.status()) == {2}, "node1 is off")
     assert "the service ends" in console(duo, 1)
     assert "Power down" in console(duo, 1)
-    assert duo.nodes()[2]["init_node"] == 2
+    assert duo.status()[2]["init_node"] == 2
     wait_until(lambda: duo.run(2, "clusternode_getstate", "1") == "DOWN\n", "node1 is DOWN")
     last = duo.try_run(2, "clusternode_shutdown", "2")
     assert (last.status, last.out) == (1, "")
     assert "is the last node" in last.err
     gone = duo.try_run(2, "clusternode_shutdown", "1")
     assert "node1 is DOWN, not UP" in gone.err
-    duo.add(1)
+    duo.boot(1)
     assert duo.run(1, "cluster") == "1-2\n"
 
 
@@ -183,7 +184,7 @@ def test_the_next_init_node_goes_on_with_a_shutdown(duo: Cluster) -> None:
     script = b"#!/bin/sh\n[ $SSI_NODE != 1 ] || sleep 1000\necho services have ended\n"
     duo.run(2, "tee", "/etc/rc.d/rc.shutdown", given=script)
     duo.run(2, "poweroff")
-    wait_until(lambda: duo.nodes()[1]["state"] == "stopping", "the shutdown has begun")
+    wait_until(lambda: duo.status()[1]["state"] == "stopping", "the shutdown has begun")
     duo.crash(1)
-    wait_until(lambda: not is_running(duo), "node2 goes down, too", timeout_s=DOWN_S)
+    wait_until(lambda: not is_running(duo), "node2 goes down, too", timeout=DOWN_S)
     assert "services have ended" in console(duo, 2)

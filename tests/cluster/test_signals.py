@@ -8,7 +8,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, answers, kill_daemon, stop_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, answers, kill_daemon, stop_daemon
 from support.programs import render_sleep
 
 pytestmark = pytest.mark.reuses

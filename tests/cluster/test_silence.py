@@ -14,7 +14,8 @@ import pytest
 
 from ssi.common import totem
 from ssi.common.addresses import MULTICAST
-from support.clusters import Cluster, Ssi, run_in_ramdisk, started, stop_corosync, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, run_in_ramdisk, started, stop_corosync
 from support.journal import check_records, start_writers, wait_for_records
 
 STILL_S = 10
@@ -22,14 +23,14 @@ WRITE = "echo x >>/root/silence; sync /root/silence"
 
 
 def why_lost(cluster: Cluster, node: int) -> str:
-    wait_until(lambda: node not in cluster.nodes(), f"node{node} is dead", timeout_s=90)
+    wait_until(lambda: node not in cluster.status(), f"node{node} is dead", timeout=90)
     (lost,) = next(c["lost"] for c in cluster.ssi.json("ls") if c["id"] == cluster.number)
     assert lost["node"] == node
     return str(lost["why"])
 
 
 def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
-    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    before = {node: state["pid"] for node, state in trio.status().items()}
     writers = start_writers(trio, (1, 2, 3))
     wait_for_records(writers, each=5)
     group = before[2]
@@ -37,11 +38,11 @@ def test_a_node_that_stands_still_stays_a_member(trio: Cluster) -> None:
     time.sleep(STILL_S)
     with contextlib.suppress(ProcessLookupError):
         os.killpg(group, signal.SIGCONT)
-    assert 2 in trio.nodes()
+    assert 2 in trio.status()
     seen = {node: len(writer.records) for node, writer in writers.items()}
     wait_for_records(writers, more_than=seen, by=5, nodes=(1, 2, 3))
     assert check_records(trio, writers, reader=3) == []
-    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+    assert {node: state["pid"] for node, state in trio.status().items()} == before
     trio.run(3, "rm", "/root/journal")
 
 
@@ -72,7 +73,7 @@ def test_a_node_joins_while_the_others_give_up_a_dead_node(trio: Cluster) -> Non
     """Node 4 starts its corosync amid joins that name node 3 as failed."""
     trio.crash(3)
     wait_until(lambda: trio.sees_all(1, 2), "node3 has left the ring")
-    group = trio.nodes()[2]["pid"]
+    group = trio.status()[2]["pid"]
     # The host knows nothing of node 9, as a new warden knows nothing of earlier deaths.
     leave = totem.render_leave(1, 0, [9]).hex()
     with trio.start(1, "python3", "-c", REPEATS_JOINS, MULTICAST, leave) as repeater:
@@ -115,11 +116,11 @@ while time.monotonic() < end:
 
 @pytest.mark.long
 def test_a_flood_of_packets_costs_no_node(trio: Cluster) -> None:
-    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    before = {node: state["pid"] for node, state in trio.status().items()}
     trio.run(3, "python3", "-c", RECEIVES, FLOODS)
     for node in before:
         trio.run(node, "sh", "-c", WRITE)
-    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+    assert {node: state["pid"] for node, state in trio.status().items()} == before
 
 
 # Fills the receive buffers of many sockets, and keeps them until its input ends.
@@ -152,12 +153,12 @@ def test_unread_datagrams_leave_room_for_the_ring(trio: Cluster) -> None:
 
 @pytest.mark.long
 def test_a_node_that_only_sends_takes_no_other_node_along(trio: Cluster) -> None:
-    before = {node: state["pid"] for node, state in trio.nodes().items() if node != 3}
+    before = {node: state["pid"] for node, state in trio.status().items() if node != 3}
     with hoarding(trio, 3):
         run_in_ramdisk(trio, 3, "echo 1 1 1 >/proc/sys/net/ipv4/udp_mem")
-        wait_until(lambda: len(trio.nodes()) < 3, "a node is dead", timeout_s=120)
+        wait_until(lambda: len(trio.status()) < 3, "a node is dead", timeout=120)
     trio.run(1, "sh", "-c", WRITE)
-    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+    assert {node: state["pid"] for node, state in trio.status().items()} == before
 
 
 def test_a_user_cannot_take_the_token(trio: Cluster) -> None:
@@ -209,16 +210,16 @@ for rotations in (1, 2, 3, 4):
 
 
 def test_a_join_during_a_recovery_kills_no_node(trio: Cluster) -> None:
-    before = {node: state["pid"] for node, state in trio.nodes().items()}
+    before = {node: state["pid"] for node, state in trio.status().items()}
     corosync = run_in_ramdisk(trio, 2, "pidof corosync").out.strip()
     trio.python(2, SPOILS_RECOVERY, corosync, MULTICAST)
     for node in (1, 2, 3):
         trio.run(node, "sh", "-c", WRITE)
-    assert {node: state["pid"] for node, state in trio.nodes().items()} == before
+    assert {node: state["pid"] for node, state in trio.status().items()} == before
 
 
 def test_a_node_that_runs_without_answering_is_killed(trio: Cluster) -> None:
-    group = trio.nodes()[2]["pid"]
+    group = trio.status()[2]["pid"]
     stop_corosync(trio, 2)
     why = why_lost(trio, 2)
     # On a crowded host the node may get too little CPU time to prove the hang.
@@ -230,7 +231,7 @@ def test_a_node_that_runs_without_answering_is_killed(trio: Cluster) -> None:
 @pytest.mark.slow
 def test_a_node_that_stands_still_for_too_long_is_killed(trio: Cluster) -> None:
     """A node that resumes later must not be able to write anywhere."""
-    group = trio.nodes()[2]["pid"]
+    group = trio.status()[2]["pid"]
     os.killpg(group, signal.SIGSTOP)
     assert "the host did not run the node for 3" in why_lost(trio, 2)
     assert subprocess.run(["pgrep", "-g", str(group)], check=False).returncode == 1
@@ -242,8 +243,8 @@ def test_confirmed_deaths_reform_the_ring_without_a_timeout(ssi: Ssi) -> None:
     """The lowest node dies, and then all but one."""
     with started(ssi, 1, "--token", "60000") as cluster:
         # One by one: a ring that forms while another node comes may lose a token.
-        cluster.add(2)
-        cluster.add(3)
+        cluster.boot(2)
+        cluster.boot(3)
         for victim in (1, 2):
             cluster.run(victim, "sh", "-c", WRITE)
             cluster.crash(victim)

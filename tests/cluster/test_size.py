@@ -11,7 +11,8 @@ import pytest
 from ssi.common.nodes import FEW
 from ssi.common.totem import TOKEN_EACH_MS
 from ssi.node.cluster.state.state import BUDGET
-from support.clusters import run_in_ramdisk, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import run_in_ramdisk, started
 from support.tree import find_tool
 
 pytestmark = pytest.mark.long
@@ -61,8 +62,8 @@ def test_joiners_form_one_ring_and_a_failed_joiner_ends_no_other(ssi):
         wait_until(cluster.is_settled, "rc.nodeup has run for node 1")
         cluster.run(1, "sh", "-c", NOTE_NODEUP, "/etc/rc.d/rc.nodeup")
         adding = pool.submit(ssi.try_, "add", number, f"2-{LAST}")
-        wait_until(lambda: 2 in cluster.nodes(), "node 2 boots")
-        os.killpg(cluster.nodes()[2]["pid"], signal.SIGKILL)
+        wait_until(lambda: 2 in cluster.status(), "node 2 boots")
+        os.killpg(cluster.status()[2]["pid"], signal.SIGKILL)
         assert adding.result().status == 1
         assert "node2 died while it booted" in adding.result().err
         assert f"{FEW} of {LAST - 1} nodes have booted" in adding.result().err
@@ -94,7 +95,7 @@ def test_a_node_joins_a_cluster_whose_state_is_full(ssi):
         cluster.python(1, FILL)
         size = int(run_in_ramdisk(cluster, 1, "wc -c </run/ssi/state.json").out)
         assert BUDGET <= size < 1.02 * BUDGET
-        cluster.add(2)
+        cluster.boot(2)
         assert cluster.run(2, "clreg", "get", "wide300") == 512 * "\U0001f600" + "\n"
         assert "the cluster's state is full" in cluster.try_run(2, "clreg", "set", "a", "1").err
         assert cluster.python(2, OPEN_QUEUE).strip() == "ENOSPC"
@@ -106,14 +107,14 @@ def test_a_node_joins_a_cluster_whose_state_is_full(ssi):
 @pytest.mark.slow
 def test_a_large_cluster_reboots(ssi):
     with started(ssi, LAST) as cluster:
-        before = {node["pid"] for node in cluster.nodes().values()}
+        before = {node["pid"] for node in cluster.status().values()}
         cluster.try_run(1, "reboot")
 
         def list_new():
-            nodes = cluster.nodes().values()
+            nodes = cluster.status().values()
             return [one for one in nodes if one["state"] == "ready" and one["pid"] not in before]
 
-        wait_until(lambda: len(list_new()) == LAST, "all nodes are back", timeout_s=240)
+        wait_until(lambda: len(list_new()) == LAST, "all nodes are back", timeout=240)
 
 
 @pytest.mark.slow

@@ -11,7 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, kill_daemon, set_fault, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon, set_fault
 from support.families import PROGRAM, Parent, check_empty, check_stays, move
 from support.pairs import HEAD, Pair
 

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon
 from support.fifos import Refused
 from support.ipc import CREAT, EXCL, MEMORY, IpcActor, using
 
@@ -26,7 +27,7 @@ REMOVED = 0o1000
 @pytest.fixture
 def trio(shared: Cluster) -> Iterator[Cluster]:
     """The three nodes, all up; no segment is left."""
-    shared.restore(1, 2, 3)
+    shared.reset(1, 2, 3)
     yield shared
     wait_until(lambda: not list_files(shared), "all files are gone")
 
@@ -285,7 +286,7 @@ def test_its_home_dies(trio: Cluster, key: int) -> None:
         assert refused(lambda: one.do("shmat", lonely)) == "EINVAL"
         assert refused(lambda: two.do("shmget", key + 0x100, 4096, 0)) == "ENOENT"
         assert one.do("shmat", removed) == 0
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
         with using(trio, 3) as [back]:
             assert back.do("shmget", key, 4096, 0) == memory
             back.do("shmat", memory)
@@ -317,7 +318,7 @@ def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
         home.do("put", memory, 0, "of three")
         two.do("shmat", memory)
         trio.run(1, "clusternode_shutdown", "3")
-        wait_until(lambda: set(trio.nodes()) == {1, 2}, "node 3 has left")
+        wait_until(lambda: set(trio.status()) == {1, 2}, "node 3 has left")
         assert two.do("get", memory, 0, 8) == "of three"
         assert two.do("shmget", key, 4096, 0) == memory
         two.do("rmid", MEMORY, memory)

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, Ssi, answers, kill_daemon, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, answers, kill_daemon, started
 from support.monitors import Display, start_sleeper
 from support.talks import read_line
 
@@ -35,6 +36,17 @@ def showing(cluster: Cluster, verb: str, *words: str) -> Iterator[Display]:
         status, said = top.end()
         assert status == 0, said
         assert "Traceback" not in top.shown
+
+
+def test_services_graphs_and_faults(trio: Cluster) -> None:
+    server = trio.node(2).spawn("nc", "-l", 7000)
+    with showing(trio, "top") as top, trio.cut(*trio.nodes[:2]):
+        top.see(r"root \d\.\dG free\ntest network: 1→2: drop 100%")
+        top.type("v")
+        top.see(r"^nc -l 7000 +no service +2 +7000/tcp\nssh.service +active +1-3 +22/tcp")
+        top.type("g")
+        top.see(r"^memory +\d+M +\d+M  [▁-▇]{2}")
+    server.kill()
 
 
 @pytest.mark.parametrize("command", ["top", "exec -it 3 -- cluster top"])
@@ -113,7 +125,7 @@ def test_events_come_once_whatever_dies(trio: Cluster) -> None:
     pid = start_sleeper(trio, 2)
     kill_daemon(trio, 1)
     wait_until(lambda: answers(trio, 1), "the next daemon answers")
-    init = trio.nodes()[1]["init_node"]
+    init = trio.status()[1]["init_node"]
     heir = min({1, 2} - {init})
     trio.run(1, "tee", "/etc/kept", given=b"path = /usr/bin/sleep\nargs = 555\n")
     trio.run(1, "spawndaemon", "-F", str(init), "-B", str(heir), "-r", "/etc/kept")
@@ -123,7 +135,7 @@ def test_events_come_once_whatever_dies(trio: Cluster) -> None:
         top.see(rf"\({pid}\) moved")
         top.type(f"c{init}\r")
         top.see("took over /usr/bin/sleep")
-        assert init not in trio.nodes()
+        assert init not in trio.status()
         top.type("a\r")
         top.see(rf"^node{init} is up")
         assert trio.run(2, "cluster") == "1-3\n"

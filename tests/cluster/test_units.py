@@ -7,7 +7,8 @@ import json
 
 import pytest
 
-from support.clusters import Cluster, Result, answers, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Result, answers, kill_daemon
 
 SLEEP = "ExecStart=/bin/sleep infinity"
 AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
@@ -361,4 +362,4 @@ def test_a_service_that_has_moved_comes_back_once(trio: Cluster) -> None:
         trio.crash(crashed)
         wait_until(lambda pid=pid: set(find()) - {pid}, "the service is back")
         assert [trio.run(heir, "where_pid", one) for one in find()] == [f"{starts_on}\n"]
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)

@@ -15,7 +15,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, run_in_ramdisk, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon, run_in_ramdisk
 from support.fifos import Actor, Doing, Refused, acting
 
 pytestmark = pytest.mark.reuses

@@ -13,7 +13,8 @@ import stat
 
 import pytest
 
-from support.clusters import Cluster, kill_daemon, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, kill_daemon
 from support.fifos import Actor, Refused, acting
 
 pytestmark = pytest.mark.reuses
@@ -381,7 +382,7 @@ def test_a_node_dies(trio: Cluster) -> None:
         here.do("close", come)
         here.do("close", far)
         assert here.do("receive", to, 100, 8) == ["", [], False]
-        trio.restore(1, 2, 3)
+        trio.reset(1, 2, 3)
         with acting(trio, 2) as [again]:
             to, by = join(here, again)
             reading, writing = again.do("pipe")

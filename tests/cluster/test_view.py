@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 pytestmark = pytest.mark.long
 
@@ -14,7 +15,7 @@ def views(cluster: Cluster) -> set[tuple[int, tuple[int, ...], int]]:
     """Return each node's view: number, members, init node."""
     return {
         (node["view"], tuple(node["members"]), node["init_node"])
-        for node in cluster.nodes().values()
+        for node in cluster.status().values()
     }
 
 
@@ -36,6 +37,6 @@ def test_all_members_have_the_same_view_after_each_change(trio: Cluster) -> None
     left = sorted({1, 2, 3} - {init_node})
     fewer, next_init = wait_view(trio, *left)
     assert (fewer, next_init) == (number + 1, left[0])
-    trio.add(init_node)
+    trio.boot(init_node)
     # The init node stays where it is.
     assert wait_view(trio, 1, 2, 3) == (number + 2, next_init)

@@ -17,7 +17,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, Ssi, started, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, Ssi, started
 from support.monitors import browsing, serving_web, start_sleeper
 from support.tree import find_tool
 
@@ -128,12 +129,37 @@ def test_the_tour(trio: Cluster, page: Page) -> None:
     press(page, "Can it move?")
     expect(page.get_by_role("status")).to_contain_text("cannot move: the process is pinned")
     assert "pinned" in trio.run(3, "cat", f"/proc/{pid}/cantmove")
+    page.once("dialog", lambda question: question.accept())
     press(page, "Crash node2")
     go_to(10)
     assert trio.run(3, "cluster") == "1,3\n"
     press(page, "Boot node2")
     expect(page.locator("#tour-lesson")).to_contain_text("Done")
     wait_until(lambda: trio.run(3, "cluster") == "1-3\n", "node2 is a member")
+
+
+def test_services_graphs_links_and_a_recovery(trio: Cluster, page: Page) -> None:
+    press(page, "Services", "tab")
+    expect(page.get_by_role("row", name="ssh.service active 1-3 22/tcp")).to_be_visible()
+    shoot(page, "services")
+    press(page, "Links", "tab")
+    with trio.cut(*trio.nodes[:2]), trio.delay(*trio.nodes[1:], seconds=0.05):
+        expect(page.get_by_role("row", name="node1 cut ok")).to_be_visible()
+        expect(page.get_by_role("row", name="node2 ok 50 ms")).to_be_visible()
+        shoot(page, "links")
+        press(page, "Heal")
+        expect(page.locator("#matrices .bad")).to_have_count(0)
+    press(page, "Crash node2")  # without a handler, the question is answered with no
+    press(page, "Graphs", "tab")
+    expect(page.locator("#plots path[d*=L]")).to_have_count(5)
+    assert len(trio.status()) == 3
+    trio.ssi("pause", str(trio.number))
+    trio.crash(3)
+    expect(page.locator("#recovery")).to_contain_text("loss of node 3")
+    shoot(page, "graphs")
+    trio.ssi("resume", str(trio.number))
+    expect(page.locator("#recovery")).to_be_empty()
+    trio.boot(3)
 
 
 def test_by_keyboard_alone(trio: Cluster, page: Page) -> None:
@@ -246,7 +272,7 @@ def test_a_page_that_sleeps_costs_nothing_and_misses_nothing(trio: Cluster, page
 
 
 def test_a_slow_host_and_the_end_of_the_cluster(trio: Cluster, page: Page) -> None:
-    kernel = str(trio.nodes()[1]["pid"])
+    kernel = str(trio.status()[1]["pid"])
     supervisor = int(subprocess.check_output(["ps", "-o", "ppid=", "-p", kernel]))
     os.kill(supervisor, signal.SIGSTOP)
     try:

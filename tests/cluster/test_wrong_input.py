@@ -141,14 +141,14 @@ def test_a_node_that_is_not_up(trio: Cluster) -> None:
                   ["console", "-c", number, "9"]):  # fmt: skip
         said = refuse(trio.ssi, *words)
         assert f"ssi add {number} 9" in said
-    assert set(trio.nodes()) == {1, 2, 3}
+    assert set(trio.status()) == {1, 2, 3}
 
 
 def test_a_second_start_of_the_same_cluster(trio: Cluster) -> None:
     number = str(trio.number)
     said = refuse(trio.ssi, "start", "3", "-c", number, *trio.ssi.images.options)
     assert f"cluster {number} is running already" in said
-    assert set(trio.nodes()) == {1, 2, 3}
+    assert set(trio.status()) == {1, 2, 3}
 
 
 # -- images ------------------------------------------------------------------------------------

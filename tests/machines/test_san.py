@@ -13,7 +13,7 @@ import subprocess
 
 import pytest
 
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.debian import make_disk, unpack_tgt
 from support.machines import BOOT_S, find_port, invited, rack, survive
 
@@ -137,9 +137,9 @@ def test_the_root_outlives_the_loss_of_each_path(machines):
         beta.run(f"nft -f - <<END\n{CUT % portal}\nEND")
         beta.run(f"echo {portal} >written; sync written")
         assert machines[0].run("cat written") == f"{portal}\n"
-        wait_until(lambda: count_paths() < whole, "the path has failed", timeout_s=BOOT_S)
+        wait_until(lambda: count_paths() < whole, "the path has failed", timeout=BOOT_S)
         beta.run("nft delete table ip cut")
-        wait_until(lambda: count_paths() == whole, "the path is back", timeout_s=BOOT_S)
+        wait_until(lambda: count_paths() == whole, "the path is back", timeout=BOOT_S)
 
 
 def test_redfish_switches_a_cut_machine_off(machines):

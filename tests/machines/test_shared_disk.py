@@ -14,7 +14,7 @@ import pexpect
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.debian import make_disk
 from support.journal import check_records, start_writers, wait_for_records
 from support.machines import BOOT_S, PATIENT, Nodes, boot, invited, rack, survive
@@ -219,7 +219,7 @@ def test_a_renewed_cluster_reboots_in_order(machines):
     alpha.try_run("reboot")
     wait_until(
         lambda: all(one.console.read_bytes().count(b" login:") == 2 for one in (alpha, beta)),
-        "both machines are up again", timeout_s=BOOT_S,
+        "both machines are up again", timeout=BOOT_S,
     )  # fmt: skip
     beta.wait_login()
     assert beta.run("where_pid $$") == "2\n"

@@ -9,7 +9,7 @@ import shlex
 import pexpect
 import pytest
 
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.debian import make_disk
 from support.machines import PATIENT, boot, make_mirror, rack, survive, wait_whole
 

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from ssi.host.disk import copy_disk
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.debian import make_disk
 from support.machines import BOOT_S, PATIENT, invited, rack
 
@@ -78,7 +78,7 @@ def test_a_connection_from_outside_outlives_the_director(machines):
     connects = shlex.join(
         ["python3", "-c", f"import socket; socket.create_connection(('{ADDRESS}', 7000), 5)"]
     )
-    wait_until(lambda: user.try_run(connects).status == 0, "the address answers", timeout_s=BOOT_S)
+    wait_until(lambda: user.try_run(connects).status == 0, "the address answers", timeout=BOOT_S)
     with user.start(shlex.join(["python3", "-c", CLIENT]), stderr=subprocess.STDOUT) as client:
         try:
             assert client.stdout.readline() == "node2 10.50.0.99 100000\n"

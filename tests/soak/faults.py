@@ -29,7 +29,7 @@ def cause(cluster: Cluster, step: Step) -> Operation | None:
             _pause(cluster, node, 2 + 8 * step.strength)
         case "partition":
             change_network(cluster, "partition", str(node))
-            wait_for_none(lambda: [f"node{node}"] * (node in cluster.nodes()), "a split has ended")
+            wait_for_none(lambda: [f"node{node}"] * (node in cluster.status()), "a split has ended")
         case "loss":
             other = NODES[node % len(NODES)]
             change_network(cluster, "drop", str(node), str(other), f"{1 + 4 * step.strength:.0f}%")
@@ -49,7 +49,7 @@ def _stop(cluster: Cluster, node: int) -> Operation:
     words = "stop", str(cluster.number), str(node), "--json", "-t", f"{FOR_EVER_S:.0f}"
     done = cluster.ssi.try_(*words, timeout_s=2 * FOR_EVER_S)
     has_left = done.status == 0 and not json.loads(done.out)["killed"]
-    if node in cluster.nodes():
+    if node in cluster.status():
         cluster.crash(node)
     return Operation("stop", "host", began, steady_time(), OK if has_left else FAILED, str(done))
 
@@ -64,7 +64,7 @@ def _kill(cluster: Cluster, node: int, daemon: str) -> None:
 
 
 def _pause(cluster: Cluster, node: int, for_s: float) -> None:
-    row = cluster.nodes()[node]
+    row = cluster.status()[node]
 
     def send(number: signal.Signals) -> None:
         if host := cluster.hosts.get(row["host"]):
@@ -76,5 +76,5 @@ def _pause(cluster: Cluster, node: int, for_s: float) -> None:
     try:
         time.sleep(for_s)
     finally:
-        if node in cluster.nodes():
+        if node in cluster.status():
             send(signal.SIGCONT)

@@ -65,7 +65,7 @@ def find_unready(cluster: Cluster) -> list[str]:
     """Name the nodes that do not run commands, or do not see all nodes."""
     return [
         str(row)
-        for row in cluster.nodes().values()
+        for row in cluster.status().values()
         if (row["state"], tuple(row["ring"]), tuple(row["members"])) != ("ready", NODES, NODES)
     ]
 
@@ -88,7 +88,7 @@ def find_leftovers(cluster: Cluster) -> Iterator[str]:
 def describe(cluster: Cluster) -> Iterator[str]:
     """Yield each node's processes and ssid's records, as far as the node answers."""
     records = f"cd /run/ssi; grep -rs '' {RECORDS} standins peers | cut -c -2000"
-    for node in cluster.nodes():
+    for node in cluster.status():
         for script, ramdisk in (f"SSI_PROC=local {PROCESSES}", False), (records, True):
             with contextlib.suppress(subprocess.TimeoutExpired, UnicodeError):
                 done = cluster.try_run(node, "sh", "-c", script, timeout_s=30, ramdisk=ramdisk)

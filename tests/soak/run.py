@@ -93,7 +93,7 @@ class Run:
         wait_for_none(look, what)
 
     def _require_nodes(self, nodes: Iterable[int]) -> None:
-        if lost := set(nodes) - set(self._cluster.nodes()):
+        if lost := set(nodes) - set(self._cluster.status()):
             listing = self._cluster.ssi.try_("ls", "-v")
             raise Violation(f"lost unasked: node {sorted(lost)}\n{listing.out}{listing.err}")
 
@@ -115,7 +115,7 @@ class Run:
 
     def _kill_host(self, hosts: dict[str, Host]) -> None:
         """Play a round in which a far host dies."""
-        nodes = self._cluster.nodes()
+        nodes = self._cluster.status()
         spared = nodes[spared_node(self._settings.seed)]["host"]
         host = min(hosts.values(), key=lambda one: one.name == spared)
         dead = {node for node, row in nodes.items() if row["host"] == host.name}
@@ -123,7 +123,7 @@ class Run:
         for node in dead:
             self._journal.begin_fault("crash", node)
         host.kill()
-        wait_for_none(lambda: map(str, dead & self._cluster.nodes().keys()), "its nodes are lost")
+        wait_for_none(lambda: map(str, dead & self._cluster.status().keys()), "its nodes are lost")
         host.boot()
         self._boot(dead)
         self._recover()
@@ -134,7 +134,7 @@ class Run:
         for node in dead & self._workers.keys():
             self._workers.pop(node).close()
         if dead:
-            self._cluster.add(*dead)
+            self._cluster.boot(*dead)
 
     def _recover(self) -> None:
         """Wait until the cluster is whole and both services work, and end the faults there."""

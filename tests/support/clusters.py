@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Clusters under test: `ssi` as a person types it."""
+"""ssi.testing's clusters as another user's, and `ssi` as that person types it."""
 
 from __future__ import annotations
 
@@ -8,16 +8,14 @@ import dataclasses
 import json
 import os
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ssi.common.errors import SsiError
-from ssi.common.packets import CHUNK
+from ssi import testing
 from ssi.host.disk import copy_disk
 from ssi.host.paths import cache_dir
-from support.control import execute, read_status
+from ssi.testing import Job, NodeLost, wait_until
 from support.person import Person
 from support.tracebacks import Tracebacks
 
@@ -82,8 +80,11 @@ class Ssi:
         self.images = images
         self.has_faults = False
         """Whether the network of some cluster may have faults."""
-        self.running: list[Cluster] = []
-        """Those that were started and not stopped."""
+
+    @property
+    def running(self) -> list[Cluster]:
+        """The clusters that `started` has started with this command."""
+        return [one for one in Cluster.running if getattr(one, "ssi", None) is self]
 
     def try_(self, *words: str, given: bytes | None = None, timeout_s: float = COMMAND_S) -> Result:
         """Run ``ssi WORDS``; return how it ended."""
@@ -105,30 +106,49 @@ class Ssi:
         return json.loads(self(*words, "--json"))
 
 
-class Cluster:
-    """A running cluster."""
+class Cluster(testing.Cluster):
+    """A cluster of the person, with shorthands for commands that see all nodes' processes."""
 
-    def __init__(self, ssi: Ssi, number: int, count: int) -> None:
+    def __init__(self, ssi: Ssi, number: int, count: int, options=()) -> None:
+        """With a `number`, the person has started the cluster, perhaps by an older version."""
+        super().__init__(count, data=0, options=options)
         self.ssi = ssi
         self.number = number
         self.count = count
         """The nodes it was started with."""
-        self.logs = ssi.person.home / f"state/ssi/{number}/log"
-        self.tracebacks = Tracebacks(self.logs)
-        """Errors of its daemons: a test that provokes some reads them."""
         self.hosts: dict[str, Any] = {}
         """The far hosts by their names (support.hosts)."""
-        self.control: Path | None = None
-        """The supervisor's socket; without it, each command goes through `ssi`."""
+
+    @property
+    def directory(self) -> Path:
+        return self.ssi.person.state / f"ssi/{self.number}"
+
+    @property
+    def control(self) -> Path:
+        return self.directory / "run/control"
+
+    @property
+    def logs(self) -> Path:
+        return self.directory / "log"
+
+    def command(self, *words: str) -> str:
+        return self.ssi(*words)
+
+    def crash(self, *nodes) -> None:
+        """As a person does it: the cluster ends with its last node."""
+        self.ssi("rm", str(self.number), *map(str, nodes))
 
     def try_run(
         self, node: int, *argv: str, given: bytes | None = None, timeout_s: float = COMMAND_S,
         ramdisk: bool = False,
     ) -> Result:  # fmt: skip
         """Run `argv` in `node`; return how it ended."""
-        given = given or b""
-        if self.control and len(given) <= CHUNK:
-            return Result(*execute(self.control, node, argv, given, timeout_s, ramdisk=ramdisk))
+        if self in self.running:
+            with contextlib.suppress(NodeLost), contextlib.ExitStack() as stack:
+                job = Job(self.control, node, argv, ramdisk=ramdisk)
+                stack.callback(job.hang_up)
+                job.write(given or b"", close=True)
+                return Result(job.wait(timeout_s), job.stdout, job.stderr)
         words = ("exec", "-c", str(self.number), *["--ramdisk"] * ramdisk, str(node), "--", *argv)
         return self.ssi.try_(*words, given=given, timeout_s=timeout_s)
 
@@ -145,7 +165,7 @@ class Cluster:
 
     def is_settled(self) -> bool:
         """Return whether the nodes agree on the view, and init has run all scripts of events."""
-        nodes = self.nodes()
+        nodes = self.status()
         states = self.run(max(nodes), "cluster", "-v")
         views = {(row["view"], tuple(row["members"])) for row in nodes.values()}
         events = json.loads(self.run(max(nodes), "cluster", "--json"))["pending_events"]
@@ -169,36 +189,22 @@ class Cluster:
         words = ["ssi", "exec", "-c", str(self.number), str(node), "--", *argv]
         return self.ssi.person.start(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
-    def add(self, *nodes: int) -> None:
-        """Boot `nodes`."""
-        self.ssi("add", str(self.number), *map(str, nodes))
-
-    def crash(self, *nodes: int) -> None:
-        """Crash `nodes`."""
-        self.ssi("rm", str(self.number), *map(str, nodes))
-
-    def nodes(self) -> dict[int, dict[str, Any]]:
-        """Return the state of the nodes that are up."""
-        clusters = [read_status(self.control, COMMAND_S)] if self.control else self.ssi.json("ls")
-        (status,) = (one for one in clusters if one["id"] == self.number)
-        return {node["node"]: node for node in status["nodes"]}
-
-    def restore(self, *nodes: int) -> None:
+    def reset(self, *nodes: int) -> None:
         """Have exactly `nodes` up, whatever a test did."""
         if self.ssi.has_faults:
             self.ssi("net", "-c", str(self.number), "heal")
             self.ssi.has_faults = False
         if self.sees_all(*nodes):
             return
-        if extra := set(self.nodes()) - set(nodes):
+        if extra := set(self.status()) - set(nodes):
             self.crash(*extra)
-        if missing := set(nodes) - set(self.nodes()):
-            self.add(*missing)
-        wait_until(lambda: self.sees_all(*nodes), f"all of {nodes} see each other: {self.nodes()}")
+        if missing := set(nodes) - set(self.status()):
+            self.boot(*missing)
+        wait_until(lambda: self.sees_all(*nodes), f"all of {nodes} see each other: {self.status()}")
 
     def sees_all(self, *nodes: int) -> bool:
         """Return whether the ring of each of `nodes` consists of exactly `nodes`."""
-        states = self.nodes()
+        states = self.status()
         return set(states) == set(nodes) and all(
             state["ring"] == sorted(nodes) for state in states.values()
         )
@@ -207,35 +213,12 @@ class Cluster:
 @contextlib.contextmanager
 def started(ssi: Ssi, count: int, *words: str) -> Iterator[Cluster]:
     """Run a cluster of its own; afterwards nothing of it is left."""
-    options = "--new", "--cpus", CPUS, *ssi.images.options
-    number = ssi.json("start", str(count), *options, *words)["id"]
-    cluster = Cluster(ssi, number, count)
-    control = ssi.person.state / f"ssi/{number}/run/control"
-    cluster.control = control if control.exists() else None
-    ssi.running.append(cluster)
-    try:
-        yield cluster
-        logged = cluster.tracebacks.read()
+    with Cluster(ssi, 0, count, ["--cpus", CPUS, *ssi.images.options, *words]) as cluster:
+        # The errors of its daemons: a test that provokes some reads them.
+        with contextlib.closing(Tracebacks(cluster.logs)) as cluster.tracebacks:
+            yield cluster
+            logged = cluster.tracebacks.read()
         assert not logged, "\n".join(logged)
-    finally:
-        cluster.tracebacks.close()
-        ssi.running.remove(cluster)
-        # A crash takes a fraction of a stop's time, and the root is deleted anyway.
-        with contextlib.suppress(OSError, ValueError, SsiError):
-            ssi.try_("rm", str(number), *map(str, cluster.nodes()))
-        if control.exists() and any(c["id"] == number for c in ssi.json("ls")):
-            ssi("stop", str(number))
-        ssi("clean", "--kept", str(number))
-
-
-def wait_until(true: Callable[[], object], what: str, *, timeout_s: float = 60) -> None:
-    """Poll until `true()` holds: for conditions that no event reports to a user either."""
-    began = time.monotonic()
-    while not true():
-        waited_s = time.monotonic() - began
-        assert waited_s < timeout_s, f"not within {timeout_s} s: {what}"
-        # Each look takes CPU time from the work that is awaited.
-        time.sleep(min(0.1 + waited_s / 20, 1))
 
 
 FIND_DAEMON = """\

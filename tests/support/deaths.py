@@ -4,7 +4,8 @@
 from __future__ import annotations
 
 from ssi.common.addresses import node_address
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 SET = """\
 mount -o remount,bind,rw /run/ssi && cd /run/ssi && rm -f fault.reached && echo "$0" >fault.new &&

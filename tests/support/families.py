@@ -6,7 +6,8 @@ from __future__ import annotations
 import subprocess
 
 from ssi.host.paths import TOP
-from support.clusters import Cluster, set_fault, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster, set_fault
 
 PROGRAM = (TOP / "tests/programs/parent.py").read_text()
 REAL = (
@@ -71,7 +72,7 @@ def check_empty(cluster: Cluster) -> None:
 
         try:
             wait_until(is_empty, f"nothing left on node {node}")
-        except AssertionError as error:
+        except TimeoutError as error:
             raise AssertionError(f"{error}: {left[0]}") from error
 
 

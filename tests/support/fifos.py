@@ -15,7 +15,8 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any, TypeVar
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 A = TypeVar("A", bound="Actor")
 TIMEOUT_S = 60

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from ssi.host.build.native import compile_program
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.tree import find_tool
 
 DELAY_US, LOSS_PPM = 200, 200

@@ -8,7 +8,8 @@ import threading
 import time
 from collections.abc import Iterable, Mapping
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 WRITER = """
 import fcntl, os, sys

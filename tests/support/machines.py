@@ -17,7 +17,8 @@ import time
 
 from ssi.host.disk import copy_disk, make_blank
 from ssi.host.paths import TOP
-from support.clusters import Result, wait_until
+from ssi.testing import wait_until
+from support.clusters import Result
 from support.journal import check_records, start_writers, wait_for_records
 
 SO_SNDBUFFORCE = 32
@@ -147,12 +148,12 @@ class Machine:
             assert self.is_on and "cannot be a node" not in said, said[-3000:]  # noqa: PT018
             return text in said
 
-        wait_until(has_said, f"{self.console} has {text!r}", timeout_s=BOOT_S)
+        wait_until(has_said, f"{self.console} has {text!r}", timeout=BOOT_S)
 
     def wait_login(self, name=None):
         """Wait for the node, or for the system of this name."""
         self.wait_said(f"{name or f'node{self.number}'} login:")
-        wait_until(lambda: self.try_run("true").status == 0, "sshd answers", timeout_s=BOOT_S)
+        wait_until(lambda: self.try_run("true").status == 0, "sshd answers", timeout=BOOT_S)
 
     def start(self, script, **options):
         argv = ["ssh", "-nF", self.config, "machine", script]
@@ -268,7 +269,7 @@ def survive(machines, survivor, fault):
 
 
 def wait_whole(node):
-    wait_until(lambda: "whole" in node.run("cluster disks"), "both halves", timeout_s=INSTALL_S)
+    wait_until(lambda: "whole" in node.run("cluster disks"), "both halves", timeout=INSTALL_S)
 
 
 def make_mirror(first, second, options=""):

@@ -13,7 +13,8 @@ import pexpect
 import pyte
 from playwright.sync_api import Browser, sync_playwright
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.terminal import Terminal
 from support.tree import find_tool
 
@@ -43,7 +44,7 @@ class Display(Terminal):
         """Wait until the screen matches `pattern`."""
         try:
             wait_until(lambda: re.search(pattern, self.read(), re.MULTILINE), pattern)
-        except AssertionError as error:
+        except TimeoutError as error:
             error.add_note(self.read())
             raise
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import functools
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 STOP, SAID = "/root/pair.stop", "/root/pair.said"
 
@@ -62,7 +63,7 @@ class Pair:
         cluster = self._cluster
         cluster.run(node, "touch", STOP)
         wait_until(
-            lambda: "ended" in cluster.try_run(node, "cat", SAID).out, "it ends", timeout_s=120
+            lambda: "ended" in cluster.try_run(node, "cat", SAID).out, "it ends", timeout=120
         )
         said = [line.split() for line in cluster.run(node, "cat", SAID).splitlines()]
         assert said[-1] == ["ended", "0"], said

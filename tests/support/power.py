@@ -8,15 +8,16 @@ import os
 import signal
 from collections.abc import Iterator
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 
 @contextlib.contextmanager
 def crash_after(cluster: Cluster, node: int) -> Iterator[None]:
     """Kill `node` the moment that the block ends."""
-    pid = cluster.nodes()[node]["pid"]
+    pid = cluster.status()[node]["pid"]
     try:
         yield
     finally:
         os.kill(pid, signal.SIGKILL)
-    wait_until(lambda: node not in cluster.nodes(), f"node{node} is gone")
+    wait_until(lambda: node not in cluster.status(), f"node{node} is gone")

@@ -50,7 +50,7 @@ class Reused:
 
 
 def _tidy(cluster):
-    cluster.restore(*NODES)
+    cluster.reset(*NODES)
     for node in NODES:
         cluster.run(node, "sh", "-c", END)
     remove = f"find {DIRECTORIES} -mindepth 1 -maxdepth 1 -cnewer {MARK} -exec rm -rf {{}} +"

@@ -11,7 +11,8 @@ from typing import Any
 
 import pexpect
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 from support.person import Person
 
 APPEARS_S = 60
@@ -80,7 +81,7 @@ class Terminal:
         self.expect(ASKS)
         self.resize(rows, columns)
         wanted = f"{rows} {columns}\n"
-        wait_until(lambda: self.run("stty size") == wanted, "the new size", timeout_s=10)
+        wait_until(lambda: self.run("stty size") == wanted, "the new size", timeout=10)
 
     def log_in(self, password: str = PASSWORD, *, change_to: str | None = None) -> None:
         """Log in as root at a fresh prompt, up to the shell's."""

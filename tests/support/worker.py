@@ -8,7 +8,8 @@ import subprocess
 import threading
 from collections.abc import Iterator
 
-from support.clusters import Cluster, wait_until
+from ssi.testing import wait_until
+from support.clusters import Cluster
 
 NAME_ITSELF = 'echo $$; exec "$@"'
 

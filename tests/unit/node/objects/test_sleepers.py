@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ssi.node.objects.sleepers import wake_process
-from support.clusters import wait_until
+from ssi.testing import wait_until
 
 WAITS = """
 import ctypes, mmap, os, sys

@@ -16,7 +16,7 @@ import pytest
 
 from ssi.node.warden import agents
 from ssi.provision.system import parse_bmc
-from support.clusters import wait_until
+from ssi.testing import wait_until
 from support.machines import find_port
 from support.tree import find_tool
 

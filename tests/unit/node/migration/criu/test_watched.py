@@ -21,8 +21,8 @@ from ssi.node.base.processes import start_of
 from ssi.node.migration.criu import watched
 from ssi.node.migration.criu.watched import Fate, Watched, find_fate, spent, wait_first
 from ssi.node.migration.files.locks import end_takers, list_takers
+from ssi.testing import wait_until
 from support.children import running
-from support.clusters import wait_until
 
 DEADLINE_S = 20.0
 

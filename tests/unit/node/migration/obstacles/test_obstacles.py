@@ -20,7 +20,7 @@ from ssi.node.migration.obstacles import obstacles, sharing
 from ssi.node.migration.obstacles.obstacles import NAMESPACES, Usual, check_right, list_obstacles
 from ssi.node.process import descriptors
 from ssi.node.process.holding import find_stop
-from support.clusters import wait_until
+from ssi.testing import wait_until
 
 HEAD = "import ctypes, os, select, signal, socket, sys, mmap\n"
 TAIL = "\nprint('ready', flush=True)\nsys.stdin.read()\n"

@@ -13,7 +13,7 @@ import pytest
 
 from ssi.node.services.leveller import subjects
 from ssi.node.services.leveller.subjects import Registered, is_subject, is_users, parse_list
-from support.clusters import wait_until
+from ssi.testing import wait_until
 
 
 @contextmanager

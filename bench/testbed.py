@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The test bed: from `pytest` to the first command, a snapshot's pause, a build in a volume."""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from bench.rows import count_rounds, report
+from bench.setting import running
+from bench.workshop import running_workshop, time_way
+from ssi.host.paths import TOP
+from support.clusters import Cluster
+
+TEST = """
+import pathlib, time
+
+def test_first_command(ssi_cluster):
+    ssi_cluster.nodes[2].run("hello")
+    pathlib.Path("done").write_text(str(time.monotonic()))
+"""
+BEAT = "import select\nwhile not select.select([0], [], [], 0.01)[0]: print(flush=True)"
+WAYS = {"one node": ("bash", "make -j1 all"), "two nodes": ("bash-ll", "make -j2 all")}
+
+
+def time_pytest(project: Path) -> float:
+    """Return the seconds from the start of pytest to the end of the test's first command."""
+    # The plugins of ssi's own tests are no part of the cost.
+    variables = {"PYTHONPATH": str(TOP / "src"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    argv = sys.executable, "-m", "pytest", "-qq", "-p", "ssi.testing.plugin"
+    began = time.monotonic()
+    subprocess.run(argv, cwd=project, env=os.environ | variables, stdout=sys.stderr, check=True)
+    return float((project / "done").read_text()) - began
+
+
+def time_pause(cluster: Cluster) -> float:
+    """Return a node's longest silence during a snapshot."""
+    with ThreadPoolExecutor(1) as pool, cluster.start(2, "python3", "-c", BEAT) as beating:
+        assert beating.stdin
+        assert beating.stdout
+        beating.stdout.readline()
+        heard = pool.submit(lambda lines: [time.monotonic() for _ in lines], beating.stdout)
+        with beating.stdin:
+            cluster.snapshot("bench")
+        return max(after - before for before, after in itertools.pairwise(heard.result()))
+
+
+def time_cp(cluster: Cluster) -> float:
+    """Return the seconds of a plain copy of the root."""
+    began = time.monotonic()
+    subprocess.run(["cp", "root.img", "copy"], cwd=cluster.directory, check=True)
+    return time.monotonic() - began
+
+
+def measure_starts(project: Path, rounds: int) -> None:
+    """Report a test's start and a snapshot's pause."""
+    (project / "ssi.toml").write_text('nodes = 3\npackages = ["hello"]\n')
+    (project / "test_start.py").write_text(TEST)
+    time_pytest(project)  # prepares the root
+    tests, starts, pauses, copies = [], [], [], []
+    for _ in count_rounds(rounds):
+        os.sync()
+        tests.append(time_pytest(project))
+        os.sync()
+        began = time.monotonic()
+        with running(3) as cluster:
+            starts.append(time.monotonic() - began)
+            cluster.wait_for_services()
+            pauses.append(time_pause(cluster))
+            copies.append(time_cp(cluster))
+    report("from `pytest` to the first command on 3 nodes", "s", tests, "`ssi start 3`", starts)
+    report("a snapshot's pause, 3 nodes", "s", pauses, "`cp` of the root", copies)
+
+
+def measure_builds(volume: Path, rounds: int) -> None:
+    """Report the builds."""
+    with running_workshop("-v", f"{volume}:/volume") as cluster:
+        cluster.run(1, "cp", "-r", "/root/lua", "/volume")
+        for name, way in WAYS.items():
+            took: dict[str, list[float]] = {"/volume": [], "/root": []}
+            for number in count_rounds(rounds):
+                for top in list(took)[:: -1 if number % 2 else 1]:
+                    cluster.run(1, "make", "-C", f"{top}/lua/src", "clean")
+                    took[top].append(time_way(cluster, f"{top}/lua/src", way))
+                    assert cluster.run(2, f"{top}/lua/src/lua", "-e", "print(6 * 7)") == "42\n"
+            report(f"Lua in a volume, {name}", "s", took["/volume"], "on the root", took["/root"])
+
+
+def main() -> None:
+    """Measure and report."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--starts", type=int, default=7)
+    parser.add_argument("--builds", type=int, default=2)
+    args = parser.parse_args()
+    # /tmp may be in memory, and the root is not.
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        if args.starts:
+            measure_starts(Path(directory), args.starts)
+        if args.builds:
+            measure_builds(Path(directory), args.builds)
+
+
+if __name__ == "__main__":
+    main()

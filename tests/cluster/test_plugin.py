@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A stranger's tests, with pytest and the wheel in an environment outside the checkout."""
+
+import re
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from ssi.host.paths import TOP
+from ssi.testing import wait_until
+from support.clusters import Ssi
+from support.person import Person
+
+FAILING = """
+import pytest
+from ssi.testing import Cluster
+
+def fail(cluster):
+    cluster.node(1).spawn("sh", "-c", "expr 6 '*' 7007; exec sleep 999").wait_for_output("4")
+    with cluster.node(1).skewed(5):
+        assert len(cluster.nodes) == 2
+
+@pytest.mark.ssi(nodes=1)
+def test_by_fixture(ssi_cluster):
+    fail(ssi_cluster)
+
+def test_by_block():
+    with Cluster(nodes=1) as cluster:
+        fail(cluster)
+"""
+WAITING = """
+import pytest
+
+@pytest.mark.ssi(1)
+def test_waits(ssi_cluster):
+    open("waits", "w").close()
+    ssi_cluster.node(1).run("sleep", 999)
+"""
+
+
+@pytest.fixture(scope="module")
+def stranger(builder, tmp_path_factory):
+    packages, home = tmp_path_factory.mktemp("packages"), builder.person.home
+    for argv in (
+        ["env", f"PYTHONPATH={TOP}/src", sys.executable, "-P", TOP / "tools/package.py", packages,
+         "--no-symbols"],
+        ["/usr/bin/python3", "-m", "venv", "--without-pip", home / "venv"],
+    ):  # fmt: skip
+        subprocess.run(argv, check=True)
+    pip = sys.executable, "-m", "pip", "--python", home / "venv/bin/python", "-q", "install"
+    subprocess.run([*pip, *packages.glob("*.whl"), "pytest", "pytest-xdist"], check=True)
+    person = Person(home, home / "venv", builder.person.uid)
+    yield Ssi(person, builder.images)
+    person.settle()
+
+
+@pytest.fixture(autouse=True)
+def nothing_is_left(stranger):
+    yield
+    home = stranger.person.home
+    wait_until(lambda: not list(home.glob("state/ssi/1*")), "the clusters are deleted")
+    assert not [one for one in stranger.person.processes().values() if f"{home}/cache" in one]
+
+
+def start_pytest(stranger, *words):
+    return stranger.person.start(["pytest", *words], stdout=subprocess.PIPE, text=True)
+
+
+def run_pytest(stranger, text, *words):
+    (stranger.person.home / "test_it.py").write_text(text)
+    return start_pytest(stranger, "test_it.py", *words).communicate()[0]
+
+
+def test_the_first_example_of_the_guide(stranger):
+    example = re.search("```python\n(.*?)```", (TOP / "docs/guide/testing.md").read_text(), re.S)
+    assert "= 1 passed" in run_pytest(stranger, example[1])
+
+
+def test_failures_under_xdist_report_faults_jobs_and_logs(stranger):
+    said = run_pytest(stranger, FAILING, "-n2")
+    for part in r"\dZ skew 1 \+5", r"\dZ end of skew", r"\(runs\)\s+42042", r"\nnode1\n.*Z node1 ":
+        assert len(re.findall(part, said)) == 2, said
+
+
+def test_a_kept_cluster_outlives_pytest_with_its_jobs(stranger):
+    said = run_pytest(stranger, FAILING, "--ssi-keep", "-kfixture")
+    [number] = re.findall(r"test_by_fixture: cluster (\d+) is kept", said)
+    assert "sleep 999" in stranger("ps")
+    stranger("stop", number)
+    stranger("clean", "--kept", number)
+
+
+@pytest.mark.parametrize(
+    ("number", "sign"),
+    [(signal.SIGINT, "state/ssi/*/run"), (signal.SIGINT, "waits"), (signal.SIGKILL, "waits")],
+)
+def test_an_interrupted_pytest_leaves_nothing(stranger, number, sign):
+    home = stranger.person.home
+    (home / "waits").unlink(missing_ok=True)
+    (home / "test_waits.py").write_text(WAITING)
+    running = start_pytest(stranger, "test_waits.py")
+    wait_until(lambda: list(home.glob(sign)), timeout=200)
+    running.send_signal(number)
+    running.communicate()
+    assert number == signal.SIGKILL or stranger.json("ls", "--all") == []
+
+
+@pytest.mark.long
+def test_a_projects_root_is_prepared_once_and_then_kept(stranger):
+    (project := stranger.person.home / "project").mkdir()
+    (project / "ssi.toml").write_text('nodes = 1\nsetup = "setup"\nvolumes = [".:/src:ro"]\n')
+    start = "start", "-f", "project/ssi.toml"
+    (project / "setup").write_text("ls /missing\n")
+    assert "/missing" in stranger.try_(*start).err
+    (project / "setup").write_text("ls /src >/root/seen\n")
+    assert "preparing" in stranger.try_(*start).err
+    stranger("rm", "1")
+    assert not re.search("preparing|renewed", stranger.try_(*start, "--fresh").err)
+    stranger("rm", "1")
+    (project / "setup").write_text("true\n")
+    assert "`--fresh` would replace" in stranger.try_(*start).err
+    assert stranger("exec", "1", "cat", "seen") == "setup\nssi.toml\n"
+    stranger("rm", "1")
+    stranger("clean", "--kept")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_the_example_with_etcd(stranger):
+    shutil.copytree(TOP / "examples/etcd", stranger.person.home / "etcd")
+    said = start_pytest(stranger, "etcd", "-pno:cacheprovider").communicate()[0]
+    assert "= 2 passed" in said, said

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""ssi.toml, and its volumes."""
+
+import re
+
+import pytest
+
+from ssi.common.errors import SsiError
+from ssi.host.paths import TOP
+from ssi.host.project import read_project
+
+EXAMPLE = re.search("```toml\n(.*?)```", (TOP / "docs/guide/testing.md").read_text(), re.S)[1]
+
+
+@pytest.fixture
+def file(tmp_path):
+    for name in "setup.sh", "requirements.txt":
+        (tmp_path / name).write_text("true\n")
+    (tmp_path / "ssi.toml").write_text(EXAMPLE)
+    return tmp_path / "ssi.toml"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_guides_file_as_editors_save_it(file, encoding):
+    file.write_text(EXAMPLE, encoding=encoding, newline="\r\n")
+    assert read_project(file).options == {
+        "nodes": "3", "memory": "400M", "publish": ["8080:80@cluster"],
+        "volume": [f"{file.parent}:/src:ro"],
+    }  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "is_same"),
+    [
+        ("ssi.toml", EXAMPLE.replace("400M", "1G"), True),
+        ("ssi.toml", EXAMPLE.replace("etcd-server", "redis"), False),
+        ("setup.sh", "other", False),
+        ("requirements.txt", "other", False),
+    ],
+)
+def test_only_what_shapes_the_root_changes_the_digest(file, name, text, is_same):
+    before = read_project(file).digest
+    file.with_name(name).write_text(text)
+    assert (read_project(file).digest == before) == is_same
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["nodes =", "node = 3", "nodes = 0", "nodes = true", "[nodes]", 'memory = "much"', "data = 1",
+     'packages = "vim"', 'packages = ["-o"]', 'setup = "missing"', 'ports = ["x"]',
+     *(f'volumes = ["{one}"]' for one in (".:src", ".:/", ".:/a/../usr", ".:/dev/x", ".:/a:x"))],
+)  # fmt: skip
+def test_an_error_names_the_file(file, text):
+    file.write_text(text)
+    with pytest.raises(SsiError, match=r"ssi\.toml: "):
+        read_project(file)
