@@ -5,10 +5,10 @@ import { byId, fill, reconcile, setAttribute } from "./dom.js";
 import { on, picture } from "./state.js";
 import { Tab } from "./tabs.js";
 
-const SPAN_S = 300, GAP_S = 10;
+const SPAN_S = 300, LEAST_S = 30, GAP_S = 10, WIDTH = 300;
 const GRAPHS = [
   ["cpu", "CPU", "%"], ["memory", "Memory", ""], ["disk", "Disk", "/s"], ["network", "Network", "/s"],
-  ["free", "Free on the root", ""],
+  ["free", "Root free", ""],
 ];
 
 let points = [];
@@ -22,11 +22,11 @@ function render(value, unit) {
 }
 
 function showPlot(figure, [key, name, unit]) {
-  const last = points.at(-1), start = last.time - SPAN_S;
-  const top = unit === "%" ? 100 : Math.max(1, ...points.map((point) => point[key]));
+  const last = points.at(-1), start = Math.min(points[0].time, last.time - LEAST_S);
+  const top = unit === "%" ? 100 : Math.max(1, ...points.map((point) => 1.25 * point[key]));
   const steps = points.map((point, at) => {
     const isJoined = at && point.time - points[at - 1].time < GAP_S;
-    return `${isJoined ? "L" : "M"}${point.time - start} ${98 - (96 * point[key]) / top}`;
+    return `${isJoined ? "L" : "M"}${(WIDTH * (point.time - start)) / (last.time - start)} ${98 - (96 * point[key]) / top}`;
   });
   setAttribute(figure.querySelector("path"), "d", steps.join(""));
   const note = `scale 0 to ${render(top, unit)}`;
