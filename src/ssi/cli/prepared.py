@@ -23,6 +23,8 @@ KEPT, IN_USE_S = 5, 3600
 """The cache keeps so many roots, and all that were used within this time."""
 MEMORY_MIB = 1024
 SETUP = "cat >/run/setup; chmod +x /run/setup; /run/setup </dev/null 2>&1"
+SHRINK = "apt-get distclean; sync; fstrim /; sync"
+"""Each start copies the root, and apt's files would be a third of it."""
 
 
 def _build(project: Project, request: StartRequest, target: Path) -> None:
@@ -46,7 +48,7 @@ def _build(project: Project, request: StartRequest, target: Path) -> None:
             talk("preparing the root: running the set-up script")
             script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
             cluster.node(1).run("sh", "-ec", SETUP, input=os.fsencode(script), timeout=None)
-        cluster.node(1).run("sync")
+        cluster.node(1).run("sh", "-c", SHRINK)
         cluster.command("stop", str(cluster.number))
         copy_disk(cluster.directory / "root.img", target, private=True)
 
