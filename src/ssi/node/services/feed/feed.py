@@ -54,8 +54,9 @@ def _list_services(state: State) -> Iterator[Service]:
     for (unit, active), some in nodes.items():
         yield Service(unit, units.lineage_of(unit), active, some)
     for entry in state.init.entries:
-        if entry.action == "respawn":
-            yield Service(f"{entry.id} (inittab)", init.lineage_of(entry.id), "active")
+        if entry.action == "respawn" and entry.is_in(state.init.level):
+            some = [node for node in state.view.members if entry.is_for(node, state.view.init_node)]
+            yield Service(f"{entry.id} (inittab)", init.lineage_of(entry.id), "respawn", some)
     for slot in state.keepalive.slots:
         some = [slot.node] if slot.node else []
         yield Service(f"{slot.program} (keepalive)", keepalive.lineage_of(slot), slot.state, some)
