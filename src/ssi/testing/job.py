@@ -10,7 +10,7 @@ import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from ssi.common import packets, wire
@@ -43,7 +43,7 @@ class Job:
 
     def __init__(
         self, control: Path, node: int, args: Sequence[str], *, prefix: Sequence[str] = (),
-        ramdisk: bool = False,
+        environment: Mapping[str, str] | None = None, ramdisk: bool = False,
     ) -> None:  # fmt: skip
         self.node = node
         self.args = list(args)
@@ -58,7 +58,8 @@ class Job:
         self._changed = threading.Condition()
         if not args or any("\0" in word for word in (*prefix, *args)):
             raise ValueError("the command is empty, or has a null character")
-        run = packets.encode_run([*prefix, *args], {"ramdisk": ramdisk, "counted": False})
+        how = {"ramdisk": ramdisk, "counted": False, "environment": environment or {}}
+        run = packets.encode_run([*prefix, *args], how)
         self._connection = connect(control)
         self._send(wire.encode(Exec(node).dump()) + run)
         threading.Thread(target=self._follow, daemon=True).start()

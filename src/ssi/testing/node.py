@@ -52,9 +52,11 @@ class Node:
         return self.number in self.cluster.status()
 
     def _start(self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word) -> Job:
-        variables = {"SSI_PROC": "local", **(env or {})}
-        prefix = ["env", "-C", _spell(cwd), "--", *map("=".join, variables.items())]
-        return Job(self.cluster.control, self.number, [*map(_spell, argv)], prefix=prefix)
+        prefix = ["env", "-C", _spell(cwd), "--", *map("=".join, (env or {}).items())]
+        return Job(
+            self.cluster.control, self.number, [*map(_spell, argv)],
+            prefix=prefix if env or cwd != "." else (), environment={"SSI_PROC": "local"},
+        )  # fmt: skip
 
     def run(
         self, *argv: Word, check: bool = True, input: str | bytes = "",  # noqa: A002 - as in subprocess

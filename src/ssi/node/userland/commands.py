@@ -6,8 +6,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
+from collections.abc import Mapping
 
-from ssi.common import packets
+from ssi.common import packets, wire
 from ssi.common.changes import Credit
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.packets import Kind, Packet, Used
@@ -144,9 +145,11 @@ class Commands:
             self._end(running.number, status, why, taken=running.command.taken)
 
     def _prepare(self, argv: list[str], options: Message) -> Start:
-        environment, session = ENVIRONMENT, True
+        environment, session = dict(ENVIRONMENT), True
+        if "environment" in options:
+            environment |= wire.get(options, "environment", Mapping[str, str])
         if "terminal" in options:
-            environment = {**ENVIRONMENT, "TERM": get_text(get_object(options, "terminal"), "name")}
+            environment["TERM"] = get_text(get_object(options, "terminal"), "name")
             # setsid creates the session, so that the terminal becomes the controlling terminal.
             argv, session = ["setsid", "-c", "--", *argv], False
         if get_flag(options, "ramdisk"):
