@@ -39,8 +39,8 @@ def test_the_root_is_kept_until_a_fresh_start(ssi: Ssi) -> None:
         number = str(cluster.number)
         cluster.run(2, "sh", "-c", "echo kept >/root/kept")
         ssi("stop", number)
-        assert number not in ssi("ls")
-        assert number in ssi("ls", "--all")
+        assert int(number) not in [one["id"] for one in ssi.json("ls")]
+        assert f"{number}  stopped" in ssi("ls")
         ssi("start", "1", "-c", number, *ssi.images.options)
         assert cluster.run(1, "cat", "/root/kept") == "kept\n"
         ssi("stop", number)

@@ -121,7 +121,7 @@ def test_a_supervisor_that_is_killed_leaves_nothing(ssi: Ssi) -> None:
     subprocess.run(["kill", "-KILL", str(supervisor)], check=True)
     mine = {supervisor, guard} | {p for p, w in processes.items() if f"/{number}/" in w}
     wait_until(lambda: not mine & ssi.person.processes().keys(), "all have ended")
-    assert number not in ssi("ls")
+    assert int(number) not in [one["id"] for one in ssi.json("ls")]
     ssi("clean", "--kept", number)
 
 
