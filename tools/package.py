@@ -60,14 +60,6 @@ def write(path: Path, text: str) -> None:
     path.chmod(0o755 if text.startswith("#!") else 0o644)
 
 
-def pack_symbols(kernel: Path, shipped: Path) -> None:
-    """Add the kernel's debug information, at about a third of its size."""
-    copy = shutil.copy(name_symbols(kernel), shipped)
-    if shutil.which("dwz"):
-        subprocess.run(["dwz", "-l", "none", "-L", "none", copy], check=True)
-    subprocess.run(["objcopy", "--compress-debug-sections", copy], check=True)
-
-
 def make_wheel(work: Path, *, symbols: bool) -> Path:
     """Return the wheel, which has all files that need a compiler."""
     shipped, built = work / "shipped", find_artifacts()
@@ -77,7 +69,7 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
             sys.exit("the images are missing: run `ssi build all`")
         shutil.copy(path, shipped)
     if symbols and built.kernel:
-        pack_symbols(built.kernel, shipped)
+        shutil.copy(name_symbols(built.kernel), shipped)
     shutil.copy(native.program("switch"), shipped / "switch")
     environment = {**os.environ, "SSI_SHIPPED": str(shipped)}
     subprocess.run([*PIP, "wheel", "--no-deps", "-w", work, TOP], env=environment, check=True)
