@@ -25,7 +25,7 @@ LOST, TIMED_OUT = 69, 124
 @pytest.fixture(autouse=True)
 def by_the_command(trio: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """These tests are about `ssi exec` itself."""
-    monkeypatch.setattr(trio, "control", None)
+    monkeypatch.setattr(trio, "uses_exec", True)
 
 
 def test_streams_are_apart_and_the_status_comes_back(trio: Cluster) -> None:

@@ -114,6 +114,8 @@ class Cluster(testing.Cluster):
         super().__init__(count, data=0, options=options)
         self.ssi = ssi
         self.number = number
+        self.uses_exec = bool(number)
+        """Whether each command goes through `ssi exec`."""
         self.count = count
         """The nodes it was started with."""
         self.hosts: dict[str, Any] = {}
@@ -143,7 +145,7 @@ class Cluster(testing.Cluster):
         ramdisk: bool = False,
     ) -> Result:  # fmt: skip
         """Run `argv` in `node`; return how it ended."""
-        if self in self.running:
+        if not self.uses_exec:
             with contextlib.suppress(NodeLost), contextlib.ExitStack() as stack:
                 job = Job(self.control, node, argv, ramdisk=ramdisk)
                 stack.callback(job.hang_up)
