@@ -32,7 +32,7 @@ static unsigned int count_cpus(void)
 
 int main(int argc, char **argv)
 {
-	char count[NUMBER];
+	char count[NUMBER], login[] = "-sh";
 	const char *others = getenv("LD_PRELOAD");
 	char *preload;
 
@@ -45,8 +45,12 @@ int main(int argc, char **argv)
 	(void)snprintf(count, sizeof(count), "%u", count_cpus());
 	if (*count != '0' && setenv("PYTHON_CPU_COUNT", count, 0))
 		return NOT_EXECUTABLE;
-	if (!setenv("SSI_LOADLEVEL", "1", 1))
-		(void)execv("/bin/bash", argv);
-	perror("bash-ll: /bin/bash");
+	if (setenv("SSI_LOADLEVEL", "1", 1))
+		return NOT_EXECUTABLE;
+	(void)execv("/bin/bash", argv);
+	/* The root has no bash. busybox chooses its applet by the name. */
+	argv[0] = login + (argv[0][0] != '-');
+	(void)execv("/bin/sh", argv);
+	perror("bash-ll: /bin/sh");
 	return NOT_EXECUTABLE;
 }

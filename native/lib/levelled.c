@@ -28,6 +28,7 @@
 #include <unistd.h>
 
 #include "closed.h"
+#include "portable.h"
 
 #ifndef STAYING
 #define STAYING "/run/ssi/staying"
@@ -76,16 +77,32 @@ static void tell_of_fork(void)
 	errno = before;
 }
 
+/* Before 2.34, glibc has dlsym() in a library that few programs load, and _dl_sym() does the work.
+ * pthread_atfork() is a symbol of musl, and a wrapper of __register_atfork() in glibc. */
+#pragma weak dlsym
+#pragma weak pthread_atfork
+void *_dl_sym(void *handle, const char *name, void *caller) __attribute__((weak)); // NOLINT
+int __register_atfork(void (*)(void), void (*)(void), void (*)(void), void *) __attribute__((weak)); // NOLINT
+
+static uintptr_t find_next(const char *name)
+{
+	return (uintptr_t)(_dl_sym ? _dl_sym(RTLD_NEXT, name, &spawn) : dlsym(RTLD_NEXT, name));
+}
+
 /* Early: the dynamic linker is not to be called between vfork() and exec. */
 static void __attribute__((constructor)) find_functions(void)
 {
 	const char *name = program_invocation_short_name;
 
-	execute_by_path = (execute_function *)(uintptr_t)dlsym(RTLD_NEXT, "execvpe");
-	spawn = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawn");
-	spawn_by_path = (spawn_function *)(uintptr_t)dlsym(RTLD_NEXT, "posix_spawnp");
+	execute_by_path = (execute_function *)find_next("execvpe");
+	spawn = (spawn_function *)find_next("posix_spawn");
+	spawn_by_path = (spawn_function *)find_next("posix_spawnp");
 	/* A shell forks for each command, and ssid would watch all the time. */
-	if (strcmp(name, "sh") != 0 && strcmp(name, "bash") != 0 && strcmp(name, "bash-ll") != 0)
+	if (!strcmp(name, "sh") || !strcmp(name, "ash") || !strcmp(name, "bash") || !strcmp(name, "bash-ll"))
+		return;
+	if (__register_atfork)
+		(void)__register_atfork(NULL, tell_of_fork, NULL, NULL);
+	else
 		(void)pthread_atfork(NULL, tell_of_fork, NULL);
 }
 
@@ -102,11 +119,15 @@ static long count_runnable(void)
 	CLOSED const int fd = open(LOADAVG, O_RDONLY | O_CLOEXEC);
 	char text[LOADAVG_SIZE] = { 0 };
 	const char *word;
+	long count = 0;
 
 	if (fd < 0 || read(fd, text, sizeof(text) - 1) < 0)
 		return 0;
 	word = memrchr(text, ' ', strcspn(text, "/"));
-	return word ? strtol(word, NULL, 10) - 1 : 0;
+	/* The headers of a new glibc give strtol() a name that other C libraries lack. */
+	while (word && *++word >= '0')
+		count = 10 * count + *word - '0';
+	return count ? count - 1 : 0;
 }
 
 /* Whether the daemon is to be asked about a program; if so, `file` has the program's status. */
@@ -116,7 +137,7 @@ static bool is_asked_about(const char *path, struct stat *file)
 	unsigned char byte;
 	uint64_t bit;
 
-	if (staying < 0 || stat(path, file))
+	if (staying < 0 || portable_stat(path, file))
 		return false;
 	bit = file->st_ino % BITS;
 	if (pread(staying, &byte, 1, (off_t)(bit / 8)) != 1 || byte >> (bit % 8) & 1)

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: LGPL-2.1-or-later */
 #define _GNU_SOURCE
 #include "local.h"
+#include "portable.h"
 
 #include <endian.h>
 #include <errno.h>
@@ -22,7 +23,7 @@ static int64_t local_now_ms(void)
 {
 	struct timespec now = { 0 };
 
-	(void)clock_gettime(CLOCK_MONOTONIC, &now);
+	portable_clock(&now);
 	return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
@@ -130,7 +131,7 @@ static int local_connect(void)
 	struct stat directory;
 	int fd, failed;
 
-	if (stat(LOCAL_DIRECTORY, &directory)) {
+	if (portable_stat(LOCAL_DIRECTORY, &directory)) {
 		if (errno == ENOENT || errno == ENOTDIR)
 			errno = ENOSYS;
 		return -1;

@@ -19,6 +19,7 @@
 #include <unistd.h>
 
 #include "../lib/local.h"
+#include "../lib/portable.h"
 #include "ssi.h"
 
 enum { NUMBER_BYTES = 24, STATE_BYTES = 16, NAME_BYTES = 256 };
@@ -356,7 +357,7 @@ int cluster_ssiconfig(void)
 {
 	struct stat directory;
 
-	return !stat(LOCAL_DIRECTORY, &directory);
+	return !portable_stat(LOCAL_DIRECTORY, &directory);
 }
 
 int clusternode_get_ip(clusternode_t node, struct sockaddr *address, int *length)

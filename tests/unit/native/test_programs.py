@@ -513,9 +513,8 @@ def test_library_needs_no_new_c_library(programs: Programs) -> None:
     done = subprocess.run(
         ["objdump", "-T", programs.library], capture_output=True, text=True, check=True
     )
-    words = {word.strip("()") for word in done.stdout.split() if "GLIBC_" in word}
-    versions = {tuple(map(int, word.removeprefix("GLIBC_").split("."))) for word in words}
-    assert max(versions) <= (2, 34), "a root may have a C library older than this machine's"
+    assert "ssi_migrate" in done.stdout
+    assert "GLIBC_" not in done.stdout, "a root may have an older C library, or another"
 
 
 def test_header_suits_c_and_is_all_there(programs: Programs, tmp_path: Path) -> None:

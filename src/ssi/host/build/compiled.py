@@ -56,6 +56,8 @@ class Product(Value):
     flags: tuple[str, ...]
     is_quick: bool = False
     """Whether the program must start quickly, because users wait."""
+    is_portable: bool = False
+    """Whether the root's programs load the library, whatever their C library is."""
 
 
 def _list_c(patterns: str) -> tuple[Path, ...]:
@@ -108,7 +110,8 @@ PRODUCTS = (
     ),
     # Every program below bash-ll loads this library, and each segment costs a mapping and a fault.
     Product(
-        "usr/lib/ssi/levelled.so", _list_c("lib/levelled"), (*SHARED, "-Wl,-z,noseparate-code")
+        "usr/lib/ssi/levelled.so", _list_c("lib/levelled"), (*SHARED, "-Wl,-z,noseparate-code"),
+        is_portable=True,
     ),
     *OF_RAMDISK,
     # In /usr/lib, where every loader looks without having been told by ldconfig.
@@ -116,6 +119,7 @@ PRODUCTS = (
         "usr/lib/libssi.so.1", _list_c("libssi/libssi lib/local"),
         (*SHARED, "-Wl,-soname,libssi.so.1",
          "-Xlinker", f"--version-script={paths.NATIVE / 'libssi/libssi.map'}"),
+        is_portable=True,
     ),
     # Static as well: linked with -lssi, as a user would, dbdemo would need this host's C library.
     Product(
@@ -170,12 +174,25 @@ def list_sources() -> list[Path]:
     return [path for path in list_files(paths.NATIVE) if path.parent.name != "switch"]
 
 
+def _link_portably(directory: Path) -> tuple[str, ...]:
+    """Return the flags for a library that names no version of a symbol.
+
+    The linker sees an empty libc.so.6. musl takes that name for its own.
+    """
+    empty = directory / "empty-libc.so"
+    native.compile_program(
+        Path(os.devnull), empty, ("-shared", "-nostdlib", "-Wl,-soname,libc.so.6", "-xc")
+    )
+    return "-U_FORTIFY_SOURCE", "-nodefaultlibs", "-Wl,-z,undefs,--no-as-needed", str(empty)
+
+
 def compile_products(directory: Path, more: tuple[str, ...] = ()) -> dict[str, Path]:
     """Compile into `directory`, with `more` flags; return the files by their names in the root."""
     files = {name: paths.NATIVE / source for name, source in SOURCES.items()}
+    portable = _link_portably(directory)
     for product in PRODUCTS:
         target = directory / Path(product.name).name
-        flags = (*product.flags, *ONLY_USED, *more)
+        flags = (*product.flags, *portable * product.is_portable, *ONLY_USED, *more)
         compiler = native.find_quick_compiler() if product.is_quick else "cc"
         native.compile_program(product.sources, target, flags, compiler=compiler)
         files[product.name] = target
