@@ -20,11 +20,10 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "src"))
 
-from ssi.host.paths import TOP
 from ssi.testing import Cluster, Job, SsiError, wait_until
 
 PROGRAMS = "examples/programs"
-"""What the examples run in the nodes, as seen from TOP."""
+"""What the examples run in the nodes, as seen from the parent of this directory."""
 
 TIMEOUT_S = 180
 SHOWN_LINES = 20
@@ -165,7 +164,7 @@ def show(play: Callable[[Showing], None], name: str = "example") -> int:
         sys.stdout.reconfigure(errors="replace")  # a terminal that knows no ✓
     for number in signal.SIGTERM, signal.SIGHUP:
         signal.signal(number, signal.default_int_handler)
-    os.chdir(TOP)
+    os.chdir(Path(__file__).resolve().parents[1])
     try:
         with contextlib.ExitStack() as stack:
             play(Showing(stack))

@@ -2,7 +2,7 @@
 """The build hook of the wheel: hatchling calls this for `make package` and for `pip install URL`.
 
 The wheel has a directory `ssi_home` that is laid out like a checkout. SSI_SHIPPED names a directory
-with built files to bring along; without that variable, the first start builds them.
+with built files to bring along, and SSI_PLATFORM their platform; else the first start builds them.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+
+DOCUMENTS = "*.md", "bench/*.md", "docs/**/*", "examples/**/*"
 
 
 class Hook(BuildHookInterface):  # type: ignore[misc]
@@ -27,6 +29,10 @@ class Hook(BuildHookInterface):  # type: ignore[misc]
         pages = str(top / "build/man")
         subprocess.run([sys.executable, "-m", "ssi.cli.manual", pages], env=environment, check=True)
         build_data["shared_data"][pages] = "share/man"
+        for file in (file for pattern in DOCUMENTS for file in top.glob(pattern)):
+            name = file.relative_to(top)
+            if file.is_file() and not any(part.startswith((".", "__pyc")) for part in name.parts):
+                build_data["shared_data"][str(file)] = f"share/doc/ssi/{name}"
         xterm = top / "src/ssi/web/static/xterm"
         if not xterm.exists():
             # All but `ssi web` works without xterm.js.
@@ -35,4 +41,4 @@ class Hook(BuildHookInterface):  # type: ignore[misc]
             )
         if shipped := os.environ.get("SSI_SHIPPED"):
             build_data["force_include"][shipped] = "ssi_home/shipped"
-            build_data.update(tag="py3-none-linux_x86_64", pure_python=False)
+            build_data.update(tag=f"py3-none-{os.environ['SSI_PLATFORM']}", pure_python=False)

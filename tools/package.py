@@ -6,20 +6,30 @@ With --no-symbols behind the directory, both lack the kernel's debug information
 
 from __future__ import annotations
 
+import email.utils
+import gzip
+import hashlib
 import os
-import platform
 import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 import tomllib
 from pathlib import Path
 
+import zstandard
+
 from ssi.cli.completion import render_script
 from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
+from ssi.host.build.digest import digest_file, list_files
+from ssi.host.build.options import Report
+from ssi.host.build.plan import ensure
+from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.packages import Need, read_packages
 from ssi.host.paths import TOP
+from ssi.host.probes import read_least_glibc
 from ssi.host.uml.backtrace import name_symbols
 
 PIP = (sys.executable, "-P", "-m", "pip", "--disable-pip-version-check", "--quiet")
@@ -42,14 +52,34 @@ CONTROL = """\
 Package: ssi
 Version: {version}
 Architecture: amd64
-Maintainer: The SSI developers <root@localhost>
+Maintainer: {maintainer}
+Installed-Size: {size}
 Section: admin
 Priority: optional
-Depends: libc6 (>= {libc}), python3 (>= 3.11), python3-zstandard, {needed}
+Depends: libc6 (>= 2.{libc}), python3 (>= 3.11), python3-zstandard, {needed}
 Recommends: e2fsprogs, passt, tmux
 Suggests: binutils, gdb
-Description: {description}
- Several User-Mode Linux kernels behave as one machine, without root or KVM.
+Description: single system image cluster for Linux, in user space
+ Several User-Mode Linux kernels behave as one machine, without root or KVM:
+ they have one file system, one process table and one init, and processes move
+ between them. The cluster survives the crash of any node.
+"""
+
+OVERRIDES = f"""\
+# User-Mode Linux is a kernel, with its own linker script and fixed addresses.
+ssi: hardening-no-pie [{LIBRARY}/ssi_home/shipped/linux]
+ssi: hardening-no-relro [{LIBRARY}/ssi_home/shipped/linux]
+# These scripts run in the nodes' root, never on the host.
+ssi: wrong-path-for-interpreter /usr/lib/ssi/tools/* [{LIBRARY}/ssi_home/image/rootfs/*]
+ssi: uses-dpkg-database-directly [{LIBRARY}/ssi_home/image/rootfs/*]
+"""
+
+CHANGELOG = """\
+ssi ({version}) unstable; urgency=medium
+
+  * NEWS.md lists the changes.
+
+ -- {maintainer}  {date}
 """
 
 
@@ -60,6 +90,11 @@ def write(path: Path, text: str) -> None:
     path.chmod(0o755 if text.startswith("#!") else 0o644)
 
 
+def find_glibc(shipped: Path) -> int:
+    """Return N for the oldest glibc 2.N of a host."""
+    return max(read_least_glibc(shipped / name) for name in ("linux", "switch"))
+
+
 def make_wheel(work: Path, *, symbols: bool) -> Path:
     """Return the wheel, which has all files that need a compiler."""
     shipped, built = work / "shipped", find_artifacts()
@@ -68,10 +103,16 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
         if not path:
             sys.exit("the images are missing: run `ssi build all`")
         shutil.copy(path, shipped)
+        write(shipped / f"{path.name}.digest", digest_file(path))
     if symbols and built.kernel:
-        shutil.copy(name_symbols(built.kernel), shipped)
-    shutil.copy(native.program("switch"), shipped / "switch")
-    environment = {**os.environ, "SSI_SHIPPED": str(shipped)}
+        path = name_symbols(built.kernel)
+        (shipped / f"{path.name}.zst").write_bytes(zstandard.compress(path.read_bytes(), 9))
+    subprocess.run(["strip", "-o", shipped / "switch", native.program("switch")], check=True)
+    with tarfile.open(shipped / "virtiofsd.tar", "w") as tar:
+        for path in ensure(VIRTIOFSD, Report()), *VIRTIOFSD.path.parent.glob("*.so.*"):
+            tar.add(path, path.name)
+    tag = f"manylinux_2_{find_glibc(shipped)}_x86_64"
+    environment = {**os.environ, "SSI_SHIPPED": str(shipped), "SSI_PLATFORM": tag}
     subprocess.run([*PIP, "wheel", "--no-deps", "-w", work, TOP], env=environment, check=True)
     return next(work.glob("*.whl"))
 
@@ -88,6 +129,46 @@ def install_library(wheel: Path, library: Path) -> None:
         record.unlink()
 
 
+def find_maintainer() -> str:
+    """Return who makes the package: as Debian's tools are told, or else as git is."""
+    asked = subprocess.run(
+        ["git", "-C", TOP, "log", "-1", "--format=%ce"], capture_output=True, text=True, check=False
+    )
+    address = os.environ.get("DEBEMAIL") or asked.stdout.strip()
+    if not address:
+        sys.exit("the Debian package needs a maintainer's address: set DEBEMAIL")
+    return f"{os.environ.get('DEBFULLNAME', 'The SSI developers')} <{address}>"
+
+
+def write_documents(share: Path) -> None:
+    """Add the files that Debian's policy demands, and compress what it wants compressed."""
+    shutil.copy(TOP / "COPYING", share / "doc/ssi/copyright")
+    write(share / "lintian/overrides/ssi", OVERRIDES)
+    changelog, date = share / "doc/ssi/changelog", email.utils.formatdate(localtime=True)
+    write(changelog, CHANGELOG.format(**PROJECT, maintainer=find_maintainer(), date=date))
+    for path in changelog, *list_files(share / "man"):
+        Path(f"{path}.gz").write_bytes(gzip.compress(path.read_bytes(), mtime=0))
+        path.unlink()
+
+
+def write_control(tree: Path) -> None:
+    """Describe the finished tree."""
+    files = [*list_files(tree)]
+    control = CONTROL.format(
+        **PROJECT, maintainer=find_maintainer(),
+        libc=find_glibc(tree / LIBRARY / "ssi_home/shipped"),
+        needed=", ".join(one.name for one in read_packages(shipped=True) if one.need is Need.BUILD),
+        size=sum(path.stat().st_size // 1024 + 1 for path in files),
+    )  # fmt: skip
+    sums = (
+        f"{hashlib.md5(one.read_bytes()).hexdigest()}  {one.relative_to(tree)}\n" for one in files
+    )
+    write(tree / "DEBIAN/control", control)
+    write(tree / "DEBIAN/md5sums", "".join(sums))
+    write(tree / "DEBIAN/postinst", f"#!/bin/sh\nset -e\npy3compile -p ssi /{LIBRARY}\n")
+    write(tree / "DEBIAN/prerm", "#!/bin/sh\nset -e\npy3clean -p ssi\n")
+
+
 def make_deb(wheel: Path, tree: Path, target: Path) -> None:
     """Make the Debian package in the directory `target`."""
     install_library(wheel, tree / LIBRARY)
@@ -96,15 +177,10 @@ def make_deb(wheel: Path, tree: Path, target: Path) -> None:
         write(tree / "usr/bin" / name, COMMAND)
         write(share / "bash-completion/completions" / name, render_script("bash"))
     write(share / "zsh/vendor-completions/_ssi", render_script("zsh"))
-    shutil.copytree(TOP / "docs", share / "doc/ssi")
-    shutil.copy(TOP / "COPYING", share / "doc/ssi/copyright")
-    needed = ", ".join(one.name for one in read_packages(shipped=True) if one.need is Need.BUILD)
-    write(
-        tree / "DEBIAN/control",
-        CONTROL.format(**PROJECT, libc=platform.libc_ver()[1], needed=needed),
-    )
-    write(tree / "DEBIAN/postinst", f"#!/bin/sh -e\npy3compile -p ssi /{LIBRARY}\n")
-    write(tree / "DEBIAN/prerm", "#!/bin/sh -e\npy3clean -p ssi\n")
+    # For `import ssi.testing` and the examples.
+    write(tree / "usr/lib/python3/dist-packages/ssi.pth", f"/{LIBRARY}/ssi_home/src\n")
+    write_documents(share)
+    write_control(tree)
     subprocess.run(["dpkg-deb", "--root-owner-group", "-z1", "--build", tree, target], check=True)
 
 

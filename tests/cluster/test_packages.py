@@ -59,7 +59,7 @@ def start_two(stranger: Person, images: Images) -> str:
             ["chown", "-hR", f"{pwd.getpwuid(stranger.uid).pw_name}:", stranger.home], check=True
         )
     assert list(stranger.top.rglob("static/xterm/xterm.js"))
-    assert (stranger.top / "share/man/man1/ssi-start.1").exists()
+    assert list(stranger.top.glob("share/man/man1/ssi-start.1*"))
     ssi = Ssi(stranger, images)
     assert "web" in ssi("--help")
     begun = ssi.try_("start", "2", "--token", "4000", timeout_s=1000)
@@ -83,6 +83,10 @@ def test_packages_need_no_compiler_and_share_their_images(
     subprocess.run(["dpkg-deb", "-x", next(packages.glob("*.deb")), by_apt.top.parent], check=True)
     hide_compilers(by_apt)
     assert "building" not in start_two(by_apt, images)
+    by_git = make_stranger(person, "stranger", "venv")
+    install_by_pip(by_git, f"git+file://{TOP}")
+    hide_compilers(by_git)
+    assert "building" not in start_two(by_git, images)
 
 
 @pytest.mark.usefixtures("packages")

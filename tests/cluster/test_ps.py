@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from ssi.common.tools import BIN
 from ssi.testing import wait_until
 from support.clusters import Cluster, Result, kill_daemon
 from support.programs import render_sleep
@@ -47,7 +48,7 @@ def test_processes_of_all_nodes_and_each_once(trio: Cluster) -> None:
     wait_until(lambda: not table(trio).keys() & set(pids), "all have ended")
 
 
-OF_INIT = {"/sbin/agetty", "/bin/busybox", "sshd:", "logger"}
+OF_INIT = {f"{BIN}/agetty", f"{BIN}/busybox", "sshd:", "logger"}
 """Init starts these on each node: the console's login, the syslog, ssh and its logger."""
 
 

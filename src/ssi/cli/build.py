@@ -5,21 +5,26 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import signal
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ssi.cli.output import add_json, print_json, print_line
+from ssi.cli.output import add_json, print_json, print_line, talk
 from ssi.cli.progress import render_time, reporting
 from ssi.cli.table import print_table
 from ssi.common.errors import UsageError
 from ssi.common.textfile import read_text
-from ssi.host.build.artifacts import MADE, BuildStatus, build, list_status
+from ssi.host.build.artifacts import MADE, BuildStatus, build, describe_file, list_status
 from ssi.host.build.dkms import dkms_artifact
 from ssi.host.build.machinekernel import headers_of, machine_kernel_artifact
-from ssi.host.build.options import BuildOptions, Report
+from ssi.host.build.options import SUITE, BuildOptions, Report
 from ssi.host.build.plan import ensure, explain_stale
+from ssi.host.cluster.spec import list_kept
+from ssi.host.config import parse_root_size
+from ssi.host.disk import is_root_image
+from ssi.host.paths import state_dir
 
 SHOWN = {
     "kernel": ("kernel",), "ramdisk": ("userland", "ramdisk"), "root": ("userland", "root"),
@@ -40,10 +45,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                         help="with --machine: a configuration in place of Debian's")  # fmt: skip
     parser.add_argument("--lsmod", type=Path, metavar="FILE",
                         help="with --machine: only the drivers that lsmod has listed")  # fmt: skip
-    parser.add_argument("--suite", default="trixie", help="the root's Debian (default trixie)")
+    parser.add_argument("--suite", help=f"the root's Debian (default {SUITE})")
     parser.add_argument("--include", default="", metavar="PACKAGE,…", help="packages to add")
     parser.add_argument("--recipe", type=Path, metavar="DIRECTORY",
                         help="how another distribution becomes the root")  # fmt: skip
+    parser.add_argument("--from", dest="origin", type=Path, metavar="FILE",
+                        help="make the root of a tar, an OCI or Docker archive, or a "
+                             "directory")  # fmt: skip
+    parser.add_argument("-o", "--output", type=Path, metavar="IMAGE",
+                        help="write the root there, for `ssi start -r`")  # fmt: skip
+    parser.add_argument("--size", metavar="SIZE", help="the root's size (default 8G)")
     parser.add_argument("--force", action="store_true", help="rebuild fresh images, too")
     parser.add_argument("--status", action="store_true",
                         help="only show which images are stale, and why")  # fmt: skip
@@ -51,7 +62,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 @contextlib.contextmanager
-def _building() -> Iterator[Report]:
+def building() -> Iterator[Report]:
+    """Show the progress of a build on standard error."""
     # SIGTERM and SIGHUP end the build's child processes, as Ctrl-C does.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
@@ -59,12 +71,6 @@ def _building() -> Iterator[Report]:
     with reporting() as report:
         yield report
         report.note(f"done in {render_time(time.monotonic() - begin)}")
-
-
-def build_with_progress(what: str, options: BuildOptions) -> None:
-    """Build, and show the progress on standard error."""
-    with _building() as report:
-        build(what, options, report)
 
 
 def _read_option(option: str, file: Path | None) -> str:
@@ -79,7 +85,7 @@ def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
     choice = _read_option("--config", args.config), _read_option("--lsmod", args.lsmod)
     artifact = dkms_artifact() if args.dkms else machine_kernel_artifact(args.source, *choice)
     if not args.status:
-        with _building() as report:
+        with building() as report:
             ensure(artifact, report, force=args.force)
     stale = explain_stale(artifact) or ""
     return [
@@ -88,16 +94,39 @@ def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
     ]
 
 
+def _check_output(path: Path) -> None:
+    if not (path.parent.is_dir() and os.access(path.parent, os.W_OK)):
+        raise UsageError(f"-o {path}: {path.parent} is no directory that you may write to")
+    if path.exists() and not is_root_image(path) and (not path.is_file() or path.stat().st_size):
+        raise UsageError(f"-o {path} would replace something that is no root image")
+    if path.resolve().is_relative_to(state_dir().resolve()):
+        raise UsageError(f"-o {path} is among the files of clusters", hint="choose another place")
+
+
 def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
-    packages = tuple(args.include.replace(",", " ").split())
-    options = BuildOptions(args.source, args.suite, packages, args.recipe, args.force)
+    if args.origin and (args.suite or args.include or args.recipe):
+        raise UsageError("--from takes the root as it is, without --suite, --include or --recipe")
+    if args.output:
+        _check_output(args.output)
+    options = BuildOptions(
+        args.source, SUITE if args.suite is None else args.suite,
+        tuple(args.include.replace(",", " ").split()), args.recipe, args.force, args.origin,
+        parse_root_size(args.size, "--size"),
+    )  # fmt: skip
     if not args.status:
-        build_with_progress(args.what, options)
+        with building() as report:
+            build(args.what, options, report, args.output)
+        if args.output:
+            return [describe_file("root", args.output)]
+        if args.origin and list_kept():
+            talk("kept clusters have their own roots; `ssi start --new` takes the new one")
     return [one for one in list_status(options) if one.name.split()[0] in SHOWN[args.what]]
 
 
 def run(args: argparse.Namespace) -> int:
     """Build the images, or print their status."""
+    if (args.origin or args.output or args.size) and "root" not in MADE[args.what]:
+        raise UsageError("--from, -o and --size are for `ssi build root`")
     for_machines = args.machine or args.dkms or args.config or args.lsmod
     statuses = _build_for_machines(args) if for_machines else _build_images(args)
     if args.json:

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi doctor`: check this machine's requirements for clusters, and show the remedies.
 
-A requirement serves to run clusters, to build images, or to test. An "extra" item improves a
-feature, and an "offer" item is a matter of taste.
+The list has the needs first, then the niceties. With the images of a package, a host needs nothing
+to build: `ssi build root --from` makes a root without Debian's tools.
 
-The exit status is 1 when a requirement for running or building is missing.
+The exit status is 1 when a need is missing.
 """
 
 from __future__ import annotations
@@ -12,30 +12,41 @@ from __future__ import annotations
 import argparse
 
 from ssi.cli.output import add_json, print_json, print_line
+from ssi.host.build.artifacts import has_shipped
 from ssi.host.doctor import Check, State, examine_host
 from ssi.host.packages import render_install
-from ssi.host.paths import SHIPPED
+
+HEADS = {
+    "run": "Needed to run clusters",
+    "build": "Needed to build the images",
+    "extra": "Nice to have: clusters run without these, but lack a feature or some speed",
+    "offer": "Nice to have: a matter of taste",
+    "test": "Only for the tests of ssi itself",
+}
+FOR_DEBIAN = "To build Debian's root; `ssi build root --from FILE` needs only the room"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_json(parser)
 
 
-def _render(state: str, need: str, name: str, found: str, remedy: str) -> str:
-    return f"{state:8}  {need:5}  {name:22}  {found}{f' → {remedy}' if remedy else ''}"
+def _print_checks(checks: list[Check], *, shipped: bool) -> None:
+    for need, head in (HEADS | {"build": FOR_DEBIAN} if shipped else HEADS).items():
+        if group := [one for one in checks if one.need == need]:
+            print_line("\n" * (need != "run") + head)
+        for one in group:
+            remedy = one.remedy and f" → {one.remedy}"
+            print_line(f"{one.state:8}  {one.name:22}  {one.found}{remedy}")
+    if commands := render_install(shipped=shipped):
+        print_line("\n".join(["", "To install the missing packages:", *commands]))
 
 
 def run(args: argparse.Namespace) -> int:
     """Print all requirements; return 1 when a needed one is not met."""
-    checks: list[Check] = []
-    for check in examine_host():
-        if not args.json:
-            if not checks:
-                print_line(_render("State", "For", "What", "Found", "remedy"))
-            print_line(_render(check.state, check.need, check.name, check.found, check.remedy))
-        checks.append(check)
+    shipped = has_shipped()
+    checks = list(examine_host(shipped=shipped))
     if args.json:
         print_json(checks)
-    elif command := render_install(shipped=SHIPPED.exists()):
-        print_line(f"\nThis command installs the missing packages:\n{command}")
+    else:
+        _print_checks(checks, shipped=shipped)
     return int(any(check.state is State.MISSING for check in checks))

@@ -44,5 +44,5 @@ def run(args: argparse.Namespace) -> int:
     """Send the signal; return kill's exit status."""
     number, pids = parse_signal(args.signal), [str(parse_pid(pid)) for pid in args.pids]
     place = choose_running(args.cluster)
-    argv = ["kill", "-s", str(int(number)), "--", *pids]
+    argv = ["kill", "-s", str(int(number)), *pids]
     return run_command(place, min(list_ready(place)), argv, Manner(input=False))

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import dataclasses
 import os
 from pathlib import Path
@@ -17,9 +18,18 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.totem import TOKEN_EACH_MS, TOKEN_MS
-from ssi.host.build.artifacts import find_artifacts, is_current, list_status
+from ssi.host.build.artifacts import (
+    OWN,
+    build_named,
+    find_artifacts,
+    is_current,
+    is_imported,
+    list_status,
+)
+from ssi.host.build.installer import has_software
 from ssi.host.build.options import BuildOptions
 from ssi.host.build.plan import ensure, explain_stale
+from ssi.host.build.root import describe_origin
 from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.cluster.launch import StartRequest, check_images, start_cluster
 from ssi.host.cluster.remote import Manner, run_command
@@ -27,7 +37,6 @@ from ssi.host.cluster.spec import FIRST_ID, ClusterPlace, ClusterSpec, parse_clu
 from ssi.host.config import Config, parse_data, parse_setting, read_config
 from ssi.host.far.placement import parse_hosts, place_nodes
 from ssi.host.net.published import parse_published
-from ssi.host.packages import require_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED
 from ssi.host.project import NAME, Project
 from ssi.host.volume import check_volumes, parse_volume
@@ -106,25 +115,47 @@ def _choose_cpus(args: argparse.Namespace, config: Config) -> int:
     return cpus
 
 
-def _image(option: Path | None, configured: Path | None, built: Path | None, what: str) -> Path:
-    path = option or configured or built
+def _image(first: Path | None, second: Path | None, third: Path | None, what: str) -> Path:
+    path = first or second or third
     if path is None:
         raise SsiError(f"there is no {what} yet", hint=f"make it with `ssi build {what}`")
     return path
 
 
-def _build_images() -> None:
+def _build_images(*, needs_root: bool) -> None:
     """Build at a package's first start; in a checkout, the user says when to build."""
-    from ssi.cli.build import build_with_progress  # noqa: PLC0415 - later starts need not load rich
+    built = find_artifacts()
+    with_debian = needs_root and not (built.root and is_imported(built.root))
+    has_root = built.root and built.software and has_software(built.root, built.software)
+    if is_current() and (has_root or not with_debian):
+        return
+    from ssi.cli.build import building  # noqa: PLC0415 - later starts need not load rich
 
-    require_packages(shipped=SHIPPED.exists())
     stale = {status.name for status in list_status(BuildOptions()) if status.stale}
     time = "twenty minutes" if "kernel" in stale and not SHIPPED.exists() else "a minute"
     talk(f"The first start of this version makes the images, which takes about {time}.")
-    build_with_progress("all", BuildOptions())
+    with building() as report:
+        build_named([*OWN, *["root"] * with_debian], BuildOptions(), report)
 
 
-def _request(args: argparse.Namespace, config: Config) -> StartRequest:
+def _choose_root(args: argparse.Namespace, config: Config, project: Project | None) -> Path:
+    """Return the image for a new root, which a package builds if need be, or the kept root."""
+    place, origin = ClusterPlace(args.cluster), project.root if project else None
+    given: Path | None = args.root or (None if origin else config.root)
+    is_kept = place.root.exists() and place.spec.exists() and not args.fresh
+    has_all = given and (args.kernel or config.kernel) and (args.initrd or config.ramdisk)
+    if IS_PACKAGE and not has_all:
+        _build_images(needs_root=not (given or origin or (is_kept and not find_artifacts().root)))
+    if project and origin and not (given or is_kept):
+        from ssi.cli.prepared import find_root  # noqa: PLC0415 - only projects need it
+
+        return find_root(origin, project.size_mib)
+    return _image(given, find_artifacts().root, place.root if is_kept else None, "root")
+
+
+def _request(
+    args: argparse.Namespace, config: Config, project: Project | None = None
+) -> StartRequest:
     for text in args.publish:
         parse_published(text)
     args.disks = args.disks or 1
@@ -137,13 +168,10 @@ def _request(args: argparse.Namespace, config: Config) -> StartRequest:
     memory, cpus = _choose_memory(args, config), _choose_cpus(args, config)
     swap = parse_setting("SWAP", args.swap, "swap") or config.swap_mib or SWAP_MB
     token = parse_setting("TOKEN", args.token, "token time") or config.token_ms
-    given = args.kernel or config.kernel, args.initrd or config.ramdisk, args.root or config.root
-    if IS_PACKAGE and not all(given) and not is_current():
-        _build_images()
+    root = _choose_root(args, config, project)
     built = find_artifacts()
     ramdisk = _image(args.initrd, config.ramdisk, built.ramdisk, "ramdisk")
     kernel = _image(args.kernel, config.kernel, built.kernel, "kernel")
-    root = _image(args.root, config.root, built.root, "root")
     spec = ClusterSpec(
         id=args.cluster, kernel=kernel, ramdisk=ramdisk,
         root_source="", memory_mib=memory, disks=args.disks, swap_mib=swap, cpus=cpus,
@@ -174,12 +202,15 @@ def _prepare(
         with reporting() as report:
             ensure(VIRTIOFSD, report)
     file, digest = (str(project.file), project.digest) if project else ("", "")
+    if project and project.root:
+        with contextlib.suppress(UsageError):  # a kept root outlives its archive
+            digest += f" {describe_origin(project.root)} {project.size_mib}"
     if last and not request.fresh:
         if project and digest != last.preparation:
-            talk(f"{NAME} has other packages or another set-up than the kept root; "
+            talk(f"{NAME} has another root, other packages or another set-up than the kept root; "
                  "`--fresh` would replace that root")  # fmt: skip
         file, digest = last.project, last.preparation
-    elif project and digest:
+    elif project and project.digest:
         from ssi.cli.prepared import prepare_root  # noqa: PLC0415 - only projects need it
 
         request = dataclasses.replace(request, prepared=prepare_root(project, request))
@@ -204,10 +235,10 @@ def run(args: argparse.Namespace) -> int:
         _check_owner(args.owner, last)
     if project and not args.again:
         talk(f"using {project.file}" + "".join(f"; the nodes get {one}" for one in args.volume))
-    request = _request(args, config)
+    request = _request(args, config, project)
     windows.check(args.console)
     request = _prepare(request, project, last)
-    explicit_root = bool(args.root or config.root)
+    explicit_root = bool(args.root or (config.root and not (project and project.root)))
     place, nodes, notes = start_cluster(request, show_phase, explicit_root=explicit_root)
     if last and last.nodes and not args.again:
         before = render_settings(last)

@@ -33,6 +33,9 @@ OBSOLETE = {
 
 _TOKEN = re.compile(r"""#|(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|\S)+""")
 
+ROOT_MIB = 8 << 10
+"""The size that nodes see; the sparse image takes room only for written data."""
+
 
 class Config(Value):
     """The file's settings, None where unset. `notes` are for the user to read."""
@@ -88,6 +91,11 @@ def parse_config(text: str, path: Path) -> Config:
 def parse_setting(key: str, text: str | None, what: str) -> int | None:
     """Return the number that `text` gives for `key`, None for no text; errors begin with `what`."""
     return NUMBERS[key][1](text, what) if text else None
+
+
+def parse_root_size(text: str | None, what: str) -> int:
+    """Return a root's size in MiB, or raise a UsageError that begins with `what`."""
+    return ROOT_MIB if text is None else parse_mib(text, what, 256, 1 << 20)
 
 
 def parse_data(text: str | None) -> int:

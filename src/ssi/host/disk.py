@@ -15,6 +15,9 @@ from typing import IO
 
 from ssi.common.errors import SsiError
 
+GFS2_SUPERBLOCK = 64 * 1024
+GFS2_MAGIC = b"\x01\x16\x19\x70"
+
 FICLONE = 0x40049409
 PRIVATE = 0o600
 """The mode of a cluster's disks."""
@@ -75,6 +78,14 @@ def copy_disk(source: Path, target: Path, *, private: bool = False) -> None:
         partial.unlink(missing_ok=True)
 
 
+def is_root_image(path: Path) -> bool:
+    """Return whether `path` is a file with GFS2."""
+    if not (path.is_file() and os.access(path, os.R_OK)):
+        return False
+    with path.open("rb") as file:
+        return os.pread(file.fileno(), len(GFS2_MAGIC), GFS2_SUPERBLOCK) == GFS2_MAGIC
+
+
 def make_blank(path: Path, size: int) -> None:
     """Make `path` a disk of `size` zero bytes that takes no space yet."""
     with explain_full_disk(path), path.open("wb") as file:
@@ -85,7 +96,7 @@ def make_ext4(path: Path, size: int) -> None:
     """Make `path` a disk with an empty ext4, all or nothing; raises SsiError."""
     mkfs = shutil.which("mkfs.ext4", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
     if not mkfs:
-        raise SsiError("a data disk needs mkfs.ext4", hint="apt-get install e2fsprogs")
+        raise SsiError("a data disk needs mkfs.ext4", hint="install the package e2fsprogs")
     partial = path.with_name(path.name + ".partial")
     make_blank(partial, size)
     partial.chmod(PRIVATE)

@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import os
 import platform
-import pwd
 import resource
 import shutil
 import sys
@@ -17,8 +17,9 @@ from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host import probes
 from ssi.host.build.apt import find_mirror
+from ssi.host.build.userland import name_user
 from ssi.host.capacity import read_available_mib
-from ssi.host.packages import Need, Package, read_packages
+from ssi.host.packages import Need, Package, read_packages, render_commands
 from ssi.host.paths import SHIPPED, cache_dir, runtime_dir, state_dir
 
 NODE_MIB = 160
@@ -68,15 +69,23 @@ def _check(name: str, need: Need, trouble: str | None, found: str, remedy: str) 
     return Check(name, need.value, state, trouble, remedy)
 
 
-def examine_host() -> Iterator[Check]:
-    """Yield all requirements, one after the other, as they are tried."""
+def examine_host(*, shipped: bool = False) -> Iterator[Check]:
+    """Yield all requirements. With `shipped` images, only Debian's root is ever built."""
     yield from _check_machine()
     yield from _check_space()
     yield from _check_limits()
     yield _check_socket_paths()
-    yield from map(_check_package, read_packages(shipped=SHIPPED.exists()))
-    yield from _check_namespaces()
-    yield _check_mirror()
+    packages = map(_check_package, read_packages(shipped=shipped))
+    for check in *packages, *_check_namespaces(), _check_mirror():
+        is_spared = shipped and check.state is State.MISSING
+        yield dataclasses.replace(check, state=State.OPTIONAL) if is_spared else check
+
+
+def _check_library() -> Check:
+    least, (name, version) = probes.read_least_glibc(SHIPPED / "linux"), platform.libc_ver()
+    found = f"{name or 'no glibc'} {version}; the kernel needs glibc 2.{least}"
+    fits = name == "glibc" and int(version.split(".")[1]) >= least
+    return _check("C library", Need.RUN, None if fits else found, found, "use a newer system")
 
 
 def _check_machine() -> Iterator[Check]:
@@ -85,6 +94,8 @@ def _check_machine() -> Iterator[Check]:
         "processor", Need.RUN, None if machine == "x86_64" else f"{machine}, not x86_64", machine,
         "User-Mode Linux runs on x86_64 only",
     )  # fmt: skip
+    if SHIPPED.exists():
+        yield _check_library()
     yield _check(
         "python", Need.RUN, probes.try_imports(*MODULES), platform.python_version(),
         f"make -C {Path(sys.prefix).parent} setup",
@@ -112,7 +123,7 @@ def _check_space() -> Iterator[Check]:
         f"{available} MiB available, a node takes up to {NODE_MIB}", "start fewer nodes at a time",
     )  # fmt: skip
     yield _check_free(
-        "room for builds", Need.BUILD, cache_dir(), BUILD_MIB,
+        "room for builds", Need.BUILD, cache_dir(), STATE_MIB if SHIPPED.exists() else BUILD_MIB,
         "free some space, or point XDG_CACHE_HOME to a larger disk",
     )  # fmt: skip
     yield _check_free(
@@ -160,15 +171,15 @@ def _check_socket_paths() -> Check:
 def _check_package(package: Package) -> Check:
     found = package.find()
     trouble = None if found else f"not installed: {package.reason}"
-    remedy = f"apt-get install {package.name}"
+    remedy = ", or ".join(render_commands([package]))
     return _check(package.name, package.need, trouble, found or "", remedy)
 
 
-def _count_ids(table: Path, user: pwd.struct_passwd) -> int:
+def _count_ids(table: Path) -> int:
     if not table.exists():
         return 0
     rows = (line.split(":") for line in table.read_text().splitlines())
-    names = {user.pw_name, str(user.pw_uid)}
+    names = {name_user(), str(os.getuid())}
     counts = (row[2].strip() for row in rows if len(row) == 3 and row[0] in names)
     return sum(int(count) for count in counts if count.isdecimal())
 
@@ -181,14 +192,13 @@ def _check_namespaces() -> Iterator[Check]:
         "sysctl kernel.unprivileged_userns_clone=1 user.max_user_namespaces=10000 "
         "kernel.apparmor_restrict_unprivileged_userns=0",
     )  # fmt: skip
-    user = pwd.getpwuid(os.getuid())
     for table in (Path("/etc/subuid"), Path("/etc/subgid")):
-        count = _count_ids(table, user)
+        count = _count_ids(table)
         kind = table.name.removeprefix("sub")
         trouble = None if count >= SUBORDINATE_IDS else f"{count} of {SUBORDINATE_IDS} numbers"
         yield _check(
             os.fspath(table), Need.BUILD, trouble, f"{count} numbers",
-            f"as root: usermod --add-sub{kind}s 100000-165535 {user.pw_name}",
+            f"as root: usermod --add-sub{kind}s 100000-165535 {name_user()}",
         )  # fmt: skip
     yield _check(
         "newuidmap", Need.BUILD,

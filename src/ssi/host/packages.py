@@ -6,6 +6,7 @@ from __future__ import annotations
 import enum
 import glob
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -18,6 +19,14 @@ FOR_SOURCES = frozenset({
     "ccache", "musl-tools",
 })  # fmt: skip
 """A copy of ssi that brings its built files along needs none of these packages."""
+
+FOR_DNF = {
+    "python3-venv": "python3", "libc6-dev": "glibc-devel glibc-static", "xz-utils": "xz",
+    "uidmap": "shadow-utils", "debian-archive-keyring": "debian-keyring", "musl-tools": "musl-gcc",
+    "clang-format": "clang-tools-extra", "iproute2": "iproute", "openssh-client": "openssh-clients",
+    "mmdebstrap": "", "lintian": "", "umoci": "",
+}  # fmt: skip
+"""Fedora's names where they differ from Debian's; empty if ssi knows no such package."""
 
 
 class Need(enum.Enum):
@@ -57,22 +66,36 @@ def parse_packages(text: str) -> list[Package]:
 
 
 def read_packages(*, shipped: bool = False) -> list[Package]:
-    """Return the packages for virtual nodes; with `shipped`, omit the packages for compiling."""
+    """Return the packages for virtual nodes; with `shipped`, omit those to compile and test."""
     listed = [one for one in parse_packages(LIST.read_text()) if one.need is not Need.MACHINES]
-    return [one for one in listed if not (shipped and one.name in FOR_SOURCES)]
+    return [
+        one
+        for one in listed
+        if not (shipped and (one.name in FOR_SOURCES or one.need is Need.TEST))
+    ]
 
 
-def render_install(*, shipped: bool) -> str:
-    """Return the command that installs the missing packages for clusters, "" if none is missing."""
+def render_commands(packages: Iterable[Package], apt_options: str = "") -> list[str]:
+    """Return the commands of apt and of dnf that install `packages`."""
+    names = [one.name for one in packages]
+    commands = {
+        f"apt-get install {apt_options}": names,
+        "dnf install ": [other for name in names if (other := FOR_DNF.get(name, name))],
+    }
+    return [command + " ".join(words) for command, words in commands.items() if words]
+
+
+def render_install(*, shipped: bool) -> list[str]:
+    """Return the commands that install the missing packages for clusters, if any is missing."""
     wanted = (
         one for one in read_packages(shipped=shipped) if one.need not in {Need.TEST, Need.OFFER}
     )
-    names = " ".join(one.name for one in wanted if not one.find())
-    return names and f"sudo apt-get install --no-install-recommends {names}"
+    missing = (one for one in wanted if not one.find())
+    return [f"sudo {one}" for one in render_commands(missing, "--no-install-recommends ")]
 
 
 def require_packages(*, shipped: bool) -> None:
     """Raise SsiError if a package is missing without which no image can be built."""
     needed = (one for one in read_packages(shipped=shipped) if one.need in {Need.RUN, Need.BUILD})
     if names := ", ".join(one.name for one in needed if not one.find()):
-        raise SsiError(f"not installed: {names}", hint=render_install(shipped=shipped))
+        raise SsiError(f"not installed: {names}", hint=render_install(shipped=shipped)[0])

@@ -7,9 +7,11 @@ import ctypes
 import errno
 import mmap
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable
+from pathlib import Path
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -81,3 +83,8 @@ def try_command(*argv: str) -> str | None:
 def try_imports(*modules: str) -> str | None:
     """Return which of `modules` Python cannot import, None when all imports succeed."""
     return try_command(sys.executable, "-c", f"import {', '.join(modules)}")
+
+
+def read_least_glibc(program: Path) -> int:
+    """Return N for the oldest glibc 2.N that runs `program`."""
+    return max(map(int, re.findall(rb"\0GLIBC_2\.(\d+)", program.read_bytes())), default=0)

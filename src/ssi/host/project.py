@@ -14,12 +14,12 @@ from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.textfile import read_text
 from ssi.common.wire import Value
-from ssi.host.config import parse_data, parse_setting
+from ssi.host.config import parse_data, parse_root_size, parse_setting
 from ssi.host.net.published import parse_published
 from ssi.host.volume import parse_volume
 
 NAME = "ssi.toml"
-SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup"
+SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup", "root", "size"
 LISTS = "packages", "inputs", "volumes", "ports"
 
 
@@ -34,6 +34,9 @@ class Project(Value):
     """The text of the set-up script."""
     digest: str
     """Changes with all that shapes the prepared root; empty if the plain root will do."""
+    root: Path | None
+    """A root image, or what `ssi build root --from` takes."""
+    size_mib: int
 
 
 def _check_shapes(table: dict[str, Any]) -> None:
@@ -62,12 +65,18 @@ def _parse(file: Path) -> Project:
         if not re.fullmatch(r"[a-z0-9][\w.+:=~/-]*", package, re.ASCII):
             raise UsageError(f"{package!r} is no name of a package")
     setup = read_text(base / single.pop("setup")) if "setup" in single else ""
+    if "size" in single and "root" not in single:
+        raise UsageError("size is the size of the root that the key root names")
+    root = base / Path(single.pop("root")).expanduser() if "root" in single else None
+    size_mib = parse_root_size(single.pop("size", None), "size")
     mounted = [parse_volume(text, base) for text in volumes]
     shaping = sorted(packages), setup, [(base / name).read_bytes() for name in inputs]
     # The script may read the volumes.
     digest = hashlib.sha256(ascii((shaping, setup and [*map(str, mounted)])).encode()).hexdigest()
     options = {**single, "publish": ports, "volume": [*map(str, mounted)]}
-    return Project(file, options, tuple(packages), setup, digest if packages or setup else "")
+    return Project(
+        file, options, tuple(packages), setup, digest if packages or setup else "", root, size_mib
+    )
 
 
 def read_project(file: Path) -> Project:

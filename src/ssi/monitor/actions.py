@@ -56,7 +56,7 @@ async def _act_on_process(access: Access, action: Action) -> str:
     match action.verb:
         case Verb.SIGNAL:
             number = parse_signal(action.word)
-            await access.ask("kill", "-s", str(int(number)), "--", pid)
+            await access.ask("kill", "-s", str(int(number)), pid)
             return f"Process {pid} got signal {action.word.upper()}."
         case Verb.MOVE:
             node = parse_node(action.word)

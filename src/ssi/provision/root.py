@@ -12,6 +12,7 @@ from ssi.common import wire
 from ssi.common.calling import call
 from ssi.common.errors import SsiError
 from ssi.common.machine import Charter
+from ssi.host.build.imports.fitting import list_unwanted_links
 from ssi.host.build.options import Report
 from ssi.host.build.overlay import OURS, render_hosts
 from ssi.host.paths import CHARTER, SHIPPED
@@ -24,13 +25,6 @@ PARTS = ("boot", "home", "opt", "srv", "usr", "usr/local", "var", "var/log")
 COMMANDS = ("halt", "poweroff", "reboot", "runlevel", "shutdown", "telinit")
 
 ADAPT = f"/{OURS}/adapt-root"
-
-OF_ONE_MACHINE = (
-    "systemd-*", "networking", "NetworkManager", "ModemManager", "wpa_supplicant", "dhcpcd",
-    "nftables", "grub-common", "e2scrub_reap", "console-setup*", "mdadm*", "corosync", "dlm", "sbd",
-    "ipmievd", "openipmi", "open-iscsi", "iscsid", "multipath*", "watchdog",
-)  # fmt: skip
-"""Services that would disturb the ramdisk's devices and daemons."""
 
 
 def _list_parts() -> list[str]:
@@ -84,10 +78,9 @@ def _add_software(root: Path) -> None:
     hosts = root / "etc/hosts"
     hosts.write_text(render_hosts() + (hosts.read_text() if hosts.exists() else ""))
     copy_resolver(Path("/"), root)
-    for name in OF_ONE_MACHINE:
-        for pattern in f"rc?.d/S??{name}", f"systemd/system/multi-user.target.wants/{name}.service":
-            for link in root.glob(f"etc/{pattern}"):
-                link.unlink()
+    for pattern in list_unwanted_links():
+        for link in root.glob(pattern):
+            link.unlink()
     if not os.path.lexists(syslog := root / "var/log/syslog"):
         syslog.symlink_to("cluster/syslog")
 

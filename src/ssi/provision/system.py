@@ -20,8 +20,8 @@ from ssi.host.build.options import BuildOptions, Report
 from ssi.host.paths import SHIPPED
 
 PACKAGES = (
-    "busybox", "criu", "curl", "dnsmasq-base", "fdisk", "gfs2-utils", "initramfs-tools", "ipmitool",
-    "iproute2", "ipxe", "mdadm", "nftables", "procps", "python3-urwid", "sbd", "wireguard-tools",
+    "busybox", "curl", "dnsmasq-base", "fdisk", "gfs2-utils", "initramfs-tools", "ipmitool",
+    "iproute2", "ipxe", "mdadm", "nftables", "procps", "sbd", "wireguard-tools",
 )  # fmt: skip
 BMC_PORTS = {"ipmi": 623, "redfish": 443}
 BOND_OPTIONS = {

@@ -30,6 +30,7 @@ _OF_NODE = frozenset({"pause", "resume", "skew", "disk"})
 # The host's proxies may have a password, which must not reach the root's disk. Some packages need
 # a directory that the root leaves out.
 _INSTALL = """
+command -v apt-get >/dev/null || { echo "this root has no apt: use a set-up script" >&2; exit 1; }
 export DEBIAN_FRONTEND=noninteractive APT_CONFIG=$(mktemp -p /dev)
 trap 'rm $APT_CONFIG' EXIT
 cat >$APT_CONFIG

@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from ssi.common.addresses import address_for_tests, node_name
+from ssi.common.tools import BIN
 from ssi.testing.job import CommandFailed, Job, render_tail
 from ssi.testing.waiting import WAIT_S, wait_until
 
@@ -52,7 +53,7 @@ class Node:
         return self.number in self.cluster.status()
 
     def _start(self, argv: tuple[Word, ...], env: Mapping[str, str] | None, cwd: Word) -> Job:
-        prefix = ["env", "-C", _spell(cwd), "--", *map("=".join, (env or {}).items())]
+        prefix = [f"{BIN}/env", "-C", _spell(cwd), "--", *map("=".join, (env or {}).items())]
         return Job(
             self.cluster.control, self.number, [*map(_spell, argv)],
             prefix=prefix if env or cwd != "." else (), environment={"SSI_PROC": "local"},

@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import argparse
-import importlib.util
 import sys
 
 from ssi import api
 from ssi.common.errors import SsiError
 from ssi.monitor.access import NodeAccess
+from ssi.top.app import run_top
 
 
 def main() -> int:
@@ -18,10 +18,6 @@ def main() -> int:
     parser.add_argument("--tour", action="store_true", help="begin with the guided tour")
     args = parser.parse_args()
     try:
-        if not importlib.util.find_spec("urwid"):  # a root that an older version has made
-            raise SsiError("this root has no urwid", hint="apt-get install python3-urwid")
-        from ssi.top.app import run_top  # noqa: PLC0415 - needs urwid
-
         run_top(NodeAccess(api.node_number()), tour=args.tour)
     except SsiError as error:
         hint = f"{parser.prog}: hint: {error.hint}\n" if error.hint else ""

@@ -13,6 +13,7 @@ from typing import Any
 import urwid
 
 from ssi.common.errors import SsiError, UsageError
+from ssi.common.tools import SHELL
 from ssi.common.wire import Value
 from ssi.monitor.access import Access
 from ssi.monitor.actions import Action, Verb, perform
@@ -211,7 +212,7 @@ class App:
 
         async def run(command: str) -> None:
             try:
-                await self._picture.access.run(["bash", "-c", f"exec 2>&1; {command}"], on_output)
+                await self._picture.access.run([*SHELL, "-c", f"exec 2>&1; {command}"], on_output)
             finally:
                 on_output(b"\n" if rest else b"")
 

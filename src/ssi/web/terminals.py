@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from ssi.common import wire
+from ssi.common import tools, wire
 from ssi.common.errors import NodeLost
 from ssi.common.hostmessages import ConsoleSize
 from ssi.common.nodes import MAX_NODE
@@ -17,7 +17,7 @@ from ssi.host.cluster.requests import Attach, ConsoleInput, ConsoleOutput, Conso
 from ssi.host.cluster.running import running
 from ssi.web.channel import Channel, race
 
-SHELL = ("bash", "-i")
+SHELL = (*tools.SHELL, "-i")
 """No login shell: the first login of root asks for a new password."""
 
 

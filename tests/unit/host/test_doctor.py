@@ -73,15 +73,15 @@ def test_a_missing_package_is_reported(need: Need, state: State, sign: str) -> N
     check = doctor._check_package(Package("cowsay", sign, need, "to say moo"))
     assert check.state is state
     assert "to say moo" in check.found
-    assert check.remedy == "apt-get install cowsay"
+    assert check.remedy == "apt-get install cowsay, or dnf install cowsay"
 
 
 def test_subordinate_numbers_are_counted_by_name_and_number(tmp_path: Path) -> None:
     user = pwd.getpwuid(os.getuid())
     table = tmp_path / "subuid"
-    assert doctor._count_ids(table, user) == 0
+    assert doctor._count_ids(table) == 0
     table.write_text(f"{user.pw_name}:100000:65536\nsomebody:1:9\nbad line\n{user.pw_uid}:7:4\n")
-    assert doctor._count_ids(table, user) == 65540
+    assert doctor._count_ids(table) == 65540
 
 
 @pytest.mark.parametrize("count", ["", "many", "²"])
@@ -89,7 +89,7 @@ def test_a_range_without_a_number_counts_nothing(tmp_path: Path, count: str) -> 
     user = pwd.getpwuid(os.getuid())
     table = tmp_path / "subuid"
     table.write_text(f"{user.pw_name}:100000:{count}\n{user.pw_name}:7:4 \n")
-    assert doctor._count_ids(table, user) == 4
+    assert doctor._count_ids(table) == 4
 
 
 def kill_oneself() -> int:

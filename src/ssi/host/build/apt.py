@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host.build.command import Command, require_tools, run
+from ssi.host.build.command import Command, find_tool, require_tools, run
 from ssi.host.build.options import Report
 from ssi.host.build.plan import staged
 
@@ -66,6 +66,11 @@ class Mirror(Value):
     uri: str
     options: tuple[tuple[str, str], ...] = ()
     key: str = ""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the mirror is on this machine, where no node finds it."""
+        return bool(re.match(r"file:|copy:|\w+://(localhost\b|127\.|\[::1])", self.uri))
 
     def line(self, suite: str, key_file: Path | None = None) -> str:
         """Return the line of a sources.list for `suite`."""
@@ -158,6 +163,15 @@ def _rank_origin(source: Source) -> int:
     return 1
 
 
+def _follow_list(uri: str) -> str:
+    """Return the first mirror of a list in a file, which a root would lack; else return `uri`."""
+    if uri.startswith("mirror+file:"):
+        with contextlib.suppress(OSError):
+            if first := re.search(r"(?m)^[^#\s]+", Path(uri.partition(":")[2]).read_text()):
+                return first[0]
+    return uri
+
+
 def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
     """Return the mirror of Debian itself among `sources`; the URI `given` overrides them."""
     if given:
@@ -167,7 +181,7 @@ def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
             continue
         for uri in source.uris:
             if not uri.startswith("cdrom:"):
-                return Mirror(uri, source.options, source.key)
+                return Mirror(_follow_list(uri), source.options, source.key)
     raise BuildError(
         "no Debian mirror among this machine's package sources",
         hint="name a mirror: SSI_MIRROR=http://HOST/debian ssi build …"
@@ -186,12 +200,14 @@ def find_security() -> Mirror | None:
         for suite in source.suites:
             name, _, rest = suite.partition("-")
             if name in SUITES and rest == "security" and "main" in source.components:
-                return Mirror(source.uris[0], source.options, source.key)
+                return Mirror(_follow_list(source.uris[0]), source.options, source.key)
     return None
 
 
 def read_acquire_options() -> list[str]:
     """Return the host's proxies and https settings as lines of an apt.conf."""
+    if not find_tool("apt-config"):
+        return []
     lines = run(Command(["apt-config", "dump"])).splitlines()
     wanted = re.compile(r'Acquire::(https?|ftp)::\S*(Proxy|CA|Verify|Ssl|Timeout)\S* ".+";', re.I)
     return [line for line in lines if wanted.match(line)]

@@ -45,10 +45,12 @@ def digest_files(paths: Iterable[Path], top: Path) -> dict[str, str]:
 
 
 def digest_tree_state(directory: Path) -> str:
-    """Return a digest of names, sizes and times below `directory`: for trees too large to read."""
+    """Return a digest of names, modes, sizes and times: for trees too large to read."""
     state = hashlib.sha256()
     for path in list_files(directory):
         status = path.lstat()
         name = os.fspath(path.relative_to(directory))
-        state.update(f"{name}\0{status.st_size}\0{status.st_mtime_ns}\n".encode())
+        state.update(
+            os.fsencode(f"{name}\0{status.st_mode} {status.st_size} {status.st_mtime_ns}\n")
+        )
     return state.hexdigest()

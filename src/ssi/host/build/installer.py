@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host.build.plan import full_disk
+from ssi.host.build.plan import full_disk, read_record
 from ssi.host.paths import is_plain
 from ssi.host.uml.links import Links
 from ssi.host.uml.notify import Kind, Notification, NotifySocket
@@ -27,6 +27,11 @@ TAIL_LINES = 15
 SHORT = 60
 PREFIX = "ssi-install: "
 DONE = "installed"
+SLOWEST = 1 << 20
+"""Bytes a second: the time for a large userland adds to the deadline."""
+JOURNALS, JOURNAL_MIB = 16, 8
+STAMP = 32 << 10
+"""The place in a root's disk that names the version of our own files. GFS2 begins behind it."""
 
 
 class Installation(Value):
@@ -44,11 +49,12 @@ class Installation(Value):
 def installer_argv(spec: Installation, directory: Path) -> list[str]:
     """Return the command that runs the installer, with its sockets in `directory`."""
     making = [
-        f"ubd2r={spec.userland}", "ssi.table=ssi:root", "ssi.journals=16", "ssi.journal_mib=8",
+        f"ubd2r={spec.userland}", "ssi.table=ssi:root", f"ssi.journals={JOURNALS}",
+        f"ssi.journal_mib={JOURNAL_MIB}",
     ]  # fmt: skip
     return [
         os.fspath(spec.kernel),
-        "mem=256M",
+        "mem=512M",
         "umid=install", f"uml_dir={directory}",
         f"initrd={spec.ramdisk}", "rdinit=/sbin/install-root",
         f"ubd0={spec.disk}",
@@ -84,6 +90,7 @@ class Outcome:
 async def _run(spec: Installation, directory: Path, log: Path, outcome: Outcome) -> str:
     """Run the installer; return the failure of the process itself, or an empty string."""
     become_subreaper()
+    deadline_s = DEADLINE_S + (spec.userland or spec.software).stat().st_size / SLOWEST
     notify = NotifySocket(directory / "notify")
     notify.on_notification = outcome.take
     with contextlib.closing(notify), log.open("wb") as file, Links(directory / "file") as links:
@@ -94,15 +101,31 @@ async def _run(spec: Installation, directory: Path, log: Path, outcome: Outcome)
         )  # fmt: skip
         process = await UmlProcess.start(installer_argv(spec, directory), pass_fds=(), log=file)
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with asyncio.timeout(deadline_s):
                 await process.wait()
         except TimeoutError:
-            return f"the installer was not ready within {DEADLINE_S:.0f} s"
+            return f"the installer was not ready within {deadline_s:.0f} s"
         finally:
             await process.kill()
         # The installer's last notifications may still be in the socket.
         await asyncio.sleep(0)
     return ""
+
+
+def _name_version(software: Path) -> bytes:
+    record = read_record(software)
+    return record[1].encode() if record else b""
+
+
+def _stamp(disk: Path, version: bytes) -> None:
+    with disk.open("r+b") as file:
+        os.pwrite(file.fileno(), version.ljust(64, b"\0"), STAMP)
+
+
+def has_software(disk: Path, software: Path) -> bool:
+    """Return whether the installer has last put the tar `software` into `disk`."""
+    with disk.open("rb") as file:
+        return os.pread(file.fileno(), 64, STAMP) == _name_version(software)
 
 
 def install(spec: Installation, log: Path, on_phase: Callable[[str], None]) -> None:
@@ -113,16 +136,21 @@ def install(spec: Installation, log: Path, on_phase: Callable[[str], None]) -> N
     # In a short path: the sockets' names have 107 bytes.
     base = tempfile.gettempdir()
     fits = is_plain(base) and len(base) < SHORT
-    outcome = Outcome(on_phase)
+    outcome, version = Outcome(on_phase), _name_version(spec.software)
+    _stamp(spec.disk, b"")
     with tempfile.TemporaryDirectory(
         prefix="ssi-install-", dir=base if fits else "/tmp", ignore_cleanup_errors=True
     ) as directory:
         trouble = asyncio.run(_run(spec, Path(directory), log, outcome))
     if outcome.done:
+        _stamp(spec.disk, version)
         return
     if shutil.disk_usage(spec.disk.parent).free < 1 << 20:
         raise full_disk(spec.disk.parent)
     trouble = outcome.trouble or trouble or "the installer ended without a word"
+    if b"No space left on device" in log.read_bytes():
+        remedy = "give a larger --size" if spec.userland else "enlarge it by `ssi root grow`"
+        raise BuildError(f"the root is full: {trouble}", hint=remedy)
     what = "installed" if spec.userland else "renewed"
     lines = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
     tail = "".join(f"\n  {line.rstrip()}" for line in lines)

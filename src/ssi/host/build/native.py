@@ -29,8 +29,6 @@ keep a cluster from starting, so they are no part of FLAGS."""
 
 def program(name: str) -> Path:
     """Return the program made from native/NAME/NAME.c, compiling it first if necessary."""
-    if paths.SHIPPED.exists():
-        return paths.SHIPPED / name
     source = paths.NATIVE / name / f"{name}.c"
     try:
         contents = digest_file(source)
@@ -76,7 +74,10 @@ def _compile(source: Path, target: Path) -> None:
         target.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=target.parent) as directory:
             output = Path(directory) / target.name
-            compile_program(source, output)
+            if paths.SHIPPED.exists():
+                shutil.copy(paths.SHIPPED / source.stem, output)
+            else:
+                compile_program(source, output)
             output.replace(target)
     except OSError as error:
         raise BuildError(f"{target.parent}: {error.strerror}") from error

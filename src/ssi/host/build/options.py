@@ -6,16 +6,23 @@ from __future__ import annotations
 from pathlib import Path
 
 from ssi.common.wire import Value
+from ssi.host.config import ROOT_MIB
+
+SUITE = "trixie"
+"""The default root's Debian, of which the ramdisk and the private tools are always made."""
 
 
 class BuildOptions(Value):
     """The options of a build, with the defaults of `ssi build all`."""
 
     source: Path | None = None
-    suite: str = "trixie"
+    suite: str = SUITE
     include: tuple[str, ...] = ()
     recipe: Path | None = None
     force: bool = False
+    origin: Path | None = None
+    """An archive or directory that becomes the root, instead of Debian's packages."""
+    size_mib: int = ROOT_MIB
 
 
 class Report:

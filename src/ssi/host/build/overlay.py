@@ -94,8 +94,8 @@ def _make_pages(directory: Path) -> dict[str, Path]:
     return {str(path.relative_to(directory)): path for path in list_files(directory)}
 
 
-def write_overlay(recipe: Recipe, target: Path) -> None:
-    """Write the tar with our own files; the same files give the same tar."""
+def write_overlay(recipe: Recipe, tools: Path, target: Path) -> None:
+    """Write the tar with our own files and those of the tar `tools`, reproducibly."""
     files = {name: path for path, name in list_overlay(recipe)}
     with (
         tempfile.TemporaryDirectory(prefix="ssi-root-") as directory,
@@ -112,3 +112,6 @@ def write_overlay(recipe: Recipe, target: Path) -> None:
             _add(tar, name, tarfile.REGTYPE, 0o644, text.encode())
         for name, goal in compiled.LINKS.items():
             _add(tar, name, tarfile.SYMTYPE, 0o777, goal=goal)
+        with tarfile.open(tools) as source:
+            for member in source:
+                tar.addfile(member, source.extractfile(member) if member.isreg() else None)

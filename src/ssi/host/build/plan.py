@@ -21,6 +21,8 @@ from ssi.host.paths import cache_dir, make_own, work_dir
 FORMAT = 1
 """The version of the record beside an artifact."""
 
+_RECORD = ".inputs.json"
+
 
 @dataclasses.dataclass(frozen=True)
 class Artifact:
@@ -46,7 +48,7 @@ class Artifact:
     @property
     def record(self) -> Path:
         """The file that records the artifact's inputs."""
-        return self.path.with_name(self.path.name + ".inputs.json")
+        return self.path.with_name(self.path.name + _RECORD)
 
     @property
     def work(self) -> Path:
@@ -60,16 +62,16 @@ class Artifact:
     def contents(self) -> str:
         """Return the digest of the finished file, or of the inputs if the file is stale."""
         inputs = self.all_inputs()
-        record = _read_record(self)
+        record = read_record(self.path)
         if record and self.path.exists() and record[0] == inputs:
             return record[1]
         return digest_text(json.dumps(inputs, sort_keys=True))
 
 
-def _read_record(artifact: Artifact) -> tuple[dict[str, str], str] | None:
-    """Return inputs and contents from the record of `artifact`, None without a valid record."""
+def read_record(path: Path) -> tuple[dict[str, str], str] | None:
+    """Return inputs and contents from the record beside `path`, None without a valid record."""
     with contextlib.suppress(OSError, ValueError):
-        match json.loads(artifact.record.read_text()):
+        match json.loads(Path(f"{path}{_RECORD}").read_text()):
             case {"format": int(form), "inputs": dict(inputs), "contents": str(contents)}:
                 return (inputs, contents) if form == FORMAT else None
     return None
@@ -79,7 +81,7 @@ def explain_stale(artifact: Artifact) -> str | None:
     """Return why `artifact` has to be made, None for a fresh artifact."""
     if not artifact.path.exists():
         return "not built yet"
-    record = _read_record(artifact)
+    record = read_record(artifact.path)
     if record is None:
         return "built from unknown inputs"
     before, now = record[0], artifact.all_inputs()
@@ -168,12 +170,24 @@ def ensure(artifact: Artifact, report: Report, *, force: bool = False) -> Path:
         reason = "as asked" if force else explain_stale(artifact)
         if reason:
             report.note(f"building {artifact.name}: {reason}")
-            if not work_dir().is_relative_to(cache_dir()):
-                make_own(work_dir(), "XDG_CACHE_HOME")
-                report.note(f"working in {work_dir()}: make and apt fail in {cache_dir()}")
-            artifact.work.mkdir(parents=True, exist_ok=True)
-            _publish(artifact, artifact.build(artifact.work, report))
+            _publish(artifact, _build(artifact, report))
     return artifact.path
+
+
+def _build(artifact: Artifact, report: Report) -> Path:
+    if not work_dir().is_relative_to(cache_dir()):
+        make_own(work_dir(), "XDG_CACHE_HOME")
+        report.note(f"working in {work_dir()}: make and apt fail in {cache_dir()}")
+    artifact.work.mkdir(parents=True, exist_ok=True)
+    return artifact.build(artifact.work, report)
+
+
+def export(artifact: Artifact, target: Path, report: Report) -> None:
+    """Build `artifact` as the file `target`; the cache's own copy stays as it is."""
+    for need in artifact.needs:
+        ensure(need, report)
+    with explain_disk(cache_dir()), locked(artifact.file, report):
+        _move(_build(artifact, report), target)
 
 
 def remove(path: Path) -> None:

@@ -10,11 +10,14 @@ from pathlib import Path
 from ssi.common.errors import UsageError
 from ssi.common.textfile import read_text
 from ssi.common.wire import Value
+from ssi.host.build.options import SUITE
 from ssi.host.paths import IMAGE
 
 DEFAULT = IMAGE / "rootfs/debian"
 
-LISTS = ("stable", "cluster", "comfort", "leave_out", "keep", "least")
+LISTS = ("stable", "cluster", "comfort", "leave_out", "keep")
+IGNORED = "least"
+"""Recipes of format 1 name the oldest Python and CRIU, which ssi now brings."""
 
 
 class Recipe(Value):
@@ -27,8 +30,6 @@ class Recipe(Value):
     comfort: tuple[str, ...]
     leave_out: tuple[str, ...]
     keep: tuple[str, ...]
-    least: tuple[str, ...]
-    """Packages, each with the oldest version that will do."""
 
     @property
     def bootstrap(self) -> Path:
@@ -45,9 +46,10 @@ class Recipe(Value):
         """The files that are copied over the userland."""
         return self.directory / "tree"
 
-    def packages(self, include: tuple[str, ...]) -> list[str]:
+    def packages(self, suite: str, include: tuple[str, ...]) -> list[str]:
         """Return the packages to install, with the user's additions in `include`."""
-        return sorted({*self.cluster, *self.comfort, *include})
+        is_plain = self.directory == DEFAULT.resolve() and suite != SUITE
+        return sorted({*(() if is_plain else self.cluster), *self.comfort, *include})
 
 
 def read_recipe(directory: Path | None) -> Recipe:
@@ -62,7 +64,7 @@ def read_recipe(directory: Path | None) -> Recipe:
         ) from error
     except tomllib.TOMLDecodeError as error:
         raise UsageError(f"{path}: {error}") from error
-    if unknown := table.keys() - {"name", *LISTS}:
+    if unknown := table.keys() - {"name", IGNORED, *LISTS}:
         raise UsageError(f"{path}: unknown key {min(unknown)}")
     for key in LISTS:
         words = table.get(key, [])

@@ -5,26 +5,33 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from ssi.common.errors import UsageError
 from ssi.host.build import compiled, native, overlay
-from ssi.host.build.digest import digest_file, digest_files, digest_text, list_files
+from ssi.host.build.digest import (
+    digest_file,
+    digest_files,
+    digest_text,
+    digest_tree_state,
+    list_files,
+)
 from ssi.host.build.installer import Installation, install
-from ssi.host.build.options import BuildOptions, Report
+from ssi.host.build.options import SUITE, BuildOptions, Report
 from ssi.host.build.plan import Artifact
 from ssi.host.build.recipe import read_recipe
 from ssi.host.disk import make_blank
 from ssi.host.paths import NATIVE, TOP
 
-SIZE = 8 << 30
-"""The size that nodes see; the sparse image takes room only for written data."""
-
 OWN = ("root.py", "installer.py")
 SOFTWARE = ("overlay.py", "compiled.py")
 """Modules that shape our own files."""
 
+ORIGIN = "--from"
+"""The input that marks an imported root."""
+
 PHASES = {"format": 1, "unpack": 2, "write": 3}
 
 
-def software_artifact(options: BuildOptions) -> Artifact:
+def software_artifact(options: BuildOptions, tools: Artifact) -> Artifact:
     """Return the tar with our own files; kept, as roots that are in use are renewed from it."""
     recipe = read_recipe(options.recipe)
     own = Path(__file__).parent
@@ -34,6 +41,7 @@ def software_artifact(options: BuildOptions) -> Artifact:
         **digest_files(compiled.list_sources(), NATIVE),
         **digest_files(list_files(TOP / "src/ssi/manual"), TOP),
         **{name: digest_file(own / name) for name in SOFTWARE},
+        **tools.inputs,
         "native.py": digest_file(Path(native.__file__)),
         "compiler": native.find_quick_compiler(),
     }
@@ -41,40 +49,58 @@ def software_artifact(options: BuildOptions) -> Artifact:
     def build(work: Path, report: Report) -> Path:
         report.step("compile the root's own programs")
         target = work / "software.tar"
-        overlay.write_overlay(recipe, target)
+        overlay.write_overlay(recipe, tools.path, target)
         return target
 
-    return Artifact("software", f"root/{options.suite}/software.tar", inputs, build)
+    file = f"root/{options.suite if options.recipe else SUITE}/software.tar"
+    return Artifact("software", file, inputs, build, (tools,))
+
+
+def describe_origin(origin: Path) -> str:
+    """Return a text that changes with an archive or a directory; raises UsageError."""
+    try:
+        status = origin.stat()
+        state = digest_tree_state(origin) if origin.is_dir() else status.st_size
+    except OSError as error:
+        raise UsageError(f"{error.filename}: {error.strerror}") from error
+    return f"{origin.resolve()} {state} {status.st_ctime_ns}"
 
 
 def root_artifact(
-    options: BuildOptions,
-    kernel: Artifact,
-    ramdisk: Artifact,
+    options: BuildOptions, kernel: Artifact, ramdisk: Artifact, software: Artifact,
     userland: Artifact,
-    software: Artifact,
-) -> Artifact:
-    """Return the root's artifact for `options`."""
+) -> Artifact:  # fmt: skip
+    """Return the root's artifact for `options`; an imported root does not need `userland`."""
     own = Path(__file__).parent
-    inputs = {name: digest_file(own / name) for name in OWN}
+    inputs = {name: digest_file(own / name) for name in OWN} | {"size": str(options.size_mib)}
+    needs = [kernel, ramdisk, software]
+    if options.origin:
+        inputs |= {ORIGIN: describe_origin(options.origin), **digest_files([own / "imports"], own)}
+    else:
+        needs.append(userland)
 
     def build(work: Path, report: Report) -> Path:
-        report.step("install the root")
-        disk = work / "root.img"
-        disk.unlink(missing_ok=True)
-        make_blank(disk, SIZE)
-        spec = Installation(kernel.path, ramdisk.path, disk, software.path, userland.path)
+        disk, imported = work / "root.img", work / "imported.tar"
         try:
+            if options.origin:
+                from ssi.host.build.imports.fitting import import_root  # noqa: PLC0415 - for a quick start
+
+                report.step(f"read {options.origin}")
+                import_root(options.origin, software.path, options.size_mib, imported)
+            report.step("install the root")
+            disk.unlink(missing_ok=True)
+            make_blank(disk, options.size_mib << 20)
+            files = imported if options.origin else userland.path
             install(
-                spec, work / "console.log",
+                Installation(kernel.path, ramdisk.path, disk, software.path, files),
+                work / "console.log",
                 lambda phase: report.progress(PHASES.get(phase, 0), len(PHASES) + 1),
-            )  # fmt: skip
+            )
         except BaseException:
-            disk.unlink()
+            disk.unlink(missing_ok=True)
             raise
+        finally:
+            imported.unlink(missing_ok=True)
         return disk
 
-    return Artifact(
-        "root", f"root/{options.suite}/root.img", inputs, build,
-        (kernel, ramdisk, userland, software), final=True,
-    )  # fmt: skip
+    return Artifact("root", f"root/{options.suite}/root.img", inputs, build, (*needs,), final=True)

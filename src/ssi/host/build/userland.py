@@ -5,13 +5,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import getpass
 import os
+import pwd
 import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import BuildError, UsageError
@@ -42,21 +42,29 @@ def _source(mirror: Mirror, suite: str, work: Path) -> str:
     return mirror.line(suite, key_file)
 
 
+def name_user() -> str:
+    """Return this user's name, or the number of a container's user who has no account."""
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return str(os.getuid())
+
+
 def find_mode() -> str:
     """Return how mmdebstrap is to become root in its tree; raise BuildError if it cannot."""
     if os.getuid() == 0:
         return "root"
     require_tools("newuidmap", "unshare")
-    names = (f"{getpass.getuser()}:", f"{os.getuid()}:")
+    _check_user_namespaces()
+    user = name_user()
+    names = (f"{user}:", f"{os.getuid()}:")
     for path in (Path("/etc/subuid"), Path("/etc/subgid")):
         lines = path.read_text().splitlines() if path.exists() else []
         if not any(line.startswith(names) for line in lines):
-            user = getpass.getuser()
             raise BuildError(
                 f"{user} has no range of numbers in {path}, which the root's owners need",
                 hint=f"sudo usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {user}",
             )
-    _check_user_namespaces()
     return "unshare"
 
 
@@ -88,18 +96,6 @@ def mmdebstrap_argv(
     if recipe.customize.exists():
         options.append(f"--customize-hook={recipe.customize}")
     return ["mmdebstrap", *options, suite, os.fspath(target)]
-
-
-def check_versions(recipe: Recipe, suite: str, find_version: Callable[[str], str]) -> None:
-    """Raise BuildError if a package of `suite` is older than `recipe` needs."""
-    for name, _, least in (words.partition(" ") for words in recipe.least):
-        version = find_version(name)
-        argv = ["dpkg", "--compare-versions", version, "lt", least]
-        if subprocess.run(argv, check=False).returncode == 0:
-            raise BuildError(
-                f"{suite} has {name} {version}, and nodes need {least} at least",
-                hint=f"--suite {recipe.stable[-1]}" if recipe.stable else None,
-            )
 
 
 PHASES = (
@@ -134,9 +130,9 @@ def _bootstrap(
         run(Command([recipe.bootstrap, suite, target, *packages], log=log), hear)
         return
     require_tools("mmdebstrap", "apt-get", "tar")
-    apt = Apt(work / "apt", find_mirror())
-    apt.update([suite], report)
-    check_versions(recipe, suite, lambda name: apt.newest(name).version)
+    Apt(work / "apt", find_mirror()).update([suite], report)  # names a missing suite plainly
+    if find_mirror().is_local:
+        report.note("nodes cannot reach this host's own mirror: name another in their sources.list")
     mode, settings = find_mode(), read_acquire_options()
     try:
         with _open_directory() as directory:
@@ -159,7 +155,7 @@ def userland_artifact(options: BuildOptions) -> Artifact:
     for word in (options.suite, *options.include):
         if not WORD.fullmatch(word):
             raise UsageError(f"{word!r} is no name of a suite or package")
-    packages = recipe.packages(options.include)
+    packages = recipe.packages(options.suite, options.include)
     programs = [path for path in (recipe.bootstrap, recipe.customize) if path.exists()]
     inputs = {
         **digest_files(programs, recipe.directory),

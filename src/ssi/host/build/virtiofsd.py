@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 import shutil
+import tarfile
 from pathlib import Path
 
 from ssi.host.build.apt import Apt, find_mirror, unpack_deb
-from ssi.host.build.options import Report
+from ssi.host.build.options import SUITE, Report
 from ssi.host.build.plan import Artifact, remove
+from ssi.host.paths import SHIPPED
 
-SUITE = "trixie"
+ARCHIVE = SHIPPED / "virtiofsd.tar"
 LOADER = "ld-linux-x86-64.so.2"
 LIBRARIES = {
     "libc6": f"{LOADER} libc.so.6 libm.so.6", "libcap-ng0": "libcap-ng.so.0",
@@ -18,18 +20,32 @@ LIBRARIES = {
 }  # fmt: skip
 
 
-def _build(work: Path, report: Report) -> Path:
+def _download(work: Path, files: Path, report: Report) -> None:
     report.step("download virtiofsd, which serves volumes")
     apt, tree = Apt(work / "apt", find_mirror()), work / "tree"
     apt.update([SUITE], report)
-    VIRTIOFSD.path.parent.mkdir(parents=True, exist_ok=True)
     for package in (*LIBRARIES, "virtiofsd"):
         unpack_deb(apt.download(apt.newest(package), work), tree)
         for name in LIBRARIES.get(package, "").split():
-            remove(VIRTIOFSD.path.with_name(name))  # a running virtiofsd keeps the old file
-            shutil.copy(tree / "usr/lib/x86_64-linux-gnu" / name, VIRTIOFSD.path.parent)
+            shutil.copy(tree / "usr/lib/x86_64-linux-gnu" / name, files)
+    shutil.copy(tree / "usr/libexec/virtiofsd", files)
     remove(work / "apt")
-    return tree / "usr/libexec/virtiofsd"
+
+
+def _build(work: Path, report: Report) -> Path:
+    files = work / "files"
+    files.mkdir(exist_ok=True)
+    if ARCHIVE.exists():
+        with tarfile.open(ARCHIVE) as archive:
+            archive.extraction_filter = lambda member, _: member  # our own archive
+            archive.extractall(files)
+    else:
+        _download(work, files, report)
+    VIRTIOFSD.path.parent.mkdir(parents=True, exist_ok=True)
+    for library in files.glob("*.so.*"):
+        remove(VIRTIOFSD.path.with_name(library.name))  # a running virtiofsd keeps the old file
+        shutil.move(library, VIRTIOFSD.path.parent)
+    return files / "virtiofsd"
 
 
 VIRTIOFSD = Artifact("virtiofsd", "virtiofsd/virtiofsd", {"suite": SUITE, **LIBRARIES}, _build)

@@ -11,6 +11,7 @@ from typing import IO
 
 from ssi.common import filecopy
 from ssi.common.filecopy import Copy, CopyError
+from ssi.common.tools import OWN_PATH
 from ssi.host.cluster.remote import Manner, run_command
 from ssi.host.cluster.spec import ClusterPlace, list_kept, list_running
 
@@ -23,7 +24,18 @@ Work = Callable[[Copy, IO[bytes]], None]
 def _remote(how: str, node: int, *paths: str) -> list[str]:
     """Return the command that is the other end, in a node."""
     text = Path(filecopy.__file__).read_text()
-    return ["python3", "-IS", "-c", text, how, f"{NAME}: node{node}", *paths]
+    # By PATH: the root of an older version has only its own Python.
+    return [
+        "env",
+        f"PATH={OWN_PATH}",
+        "python3",
+        "-IS",
+        "-c",
+        text,
+        how,
+        f"{NAME}: node{node}",
+        *paths,
+    ]
 
 
 def copy_in(

@@ -16,7 +16,7 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.common.logfile import older
 from ssi.common.wire import Value
-from ssi.host.build.installer import Installation, install
+from ssi.host.build.installer import Installation, has_software, install
 from ssi.host.capacity import check_room
 from ssi.host.cluster.client import OnEvent, ask
 from ssi.host.cluster.halves import split_root
@@ -35,11 +35,8 @@ from ssi.host.cluster.spec import (
 )
 from ssi.host.cluster.stopping import END_S, listens, wait_unlocked
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import PRIVATE, copy_disk, explain_full_disk
+from ssi.host.disk import GFS2_MAGIC, GFS2_SUPERBLOCK, PRIVATE, copy_disk, explain_full_disk
 from ssi.host.paths import TOP, failed_boot_dir, state_dir
-
-GFS2_SUPERBLOCK = 64 * 1024
-GFS2_MAGIC = b"\x01\x16\x19\x70"
 
 
 class StartRequest(Value):
@@ -68,7 +65,10 @@ def _check_file(path: Path, what: str, magics: tuple[bytes, ...], *, at: int = 0
             f"{what} {path}: {error.strerror}", hint="make the images with `ssi build all`"
         ) from error
     if not start.startswith(magics):
-        raise SsiError(f"{path} is not a {what}", hint="make the images with `ssi build all`")
+        more = ", or a root of an archive with `ssi build root --from`" * (GFS2_MAGIC in magics)
+        raise SsiError(
+            f"{path} is not a {what}", hint=f"make the images with `ssi build all`{more}"
+        )
 
 
 def check_images(request: StartRequest) -> None:
@@ -107,7 +107,7 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
         copy_disk(request.prepared or request.root, place.root)
         for disk in place.state.glob("data_*.img"):
             disk.unlink()
-        return describe_image(request.root), _find_software(request)
+        return describe_image(request.root), _find_software(place.root, request.software)
     kept = ClusterSpec.from_json(place.spec.read_text())
     if explicit and kept.root_source != describe_image(request.root):
         source = kept.root_source.rsplit(" ", 2)[0]
@@ -120,14 +120,9 @@ def _prepare_root(place: ClusterPlace, request: StartRequest, *, explicit: bool)
     return kept.root_source, kept.software
 
 
-def _find_software(request: StartRequest) -> str:
+def _find_software(root: Path, software: Path | None) -> str:
     """Describe the tar that supplied our own files in a new root."""
-    software, root = request.software, request.root
-    if not software or not software.parent.samefile(root.parent):
-        return ""
-    return (
-        describe_image(software) if software.stat().st_mtime_ns <= root.stat().st_mtime_ns else ""
-    )
+    return describe_image(software) if software and has_software(root, software) else ""
 
 
 def _renew_software(place: ClusterPlace, spec: ClusterSpec, software: Path) -> None:

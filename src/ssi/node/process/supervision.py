@@ -44,8 +44,6 @@ from ssi.node.process.location import Locator
 from ssi.node.userland.launcher import Launcher, Program
 from ssi.node.userland.root import SYSROOT
 
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-
 # PIDFD_GET_INFO, since Linux 6.15 with the exit status of a process that has been reaped.
 _GET_INFO, _HAS_EXIT = 0xC040FF0B, 8
 _INFO = struct.Struct("=Q52xi")

@@ -9,6 +9,7 @@ import errno
 import os
 
 from ssi.common.errors import SsiError
+from ssi.common.tools import BIN
 from ssi.node.base.caller import read_caller
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.tasks import Tasks
@@ -50,7 +51,7 @@ class Tracers:
         """Have a process of the caller's user write to its standard error, which may block."""
         with contextlib.suppress(OSError, SsiError):
             caller = read_caller(call.thread)
-            program = Program(["/bin/echo", text], {}, uid=caller.uids[0], gid=caller.gids[0])
+            program = Program([f"{BIN}/echo", text], {}, uid=caller.uids[0], gid=caller.gids[0])
             with closing_fd(os.pidfd_open(caller.pid)) as process:
                 fd = get_descriptor(process, STDERR)
             try:

@@ -62,10 +62,15 @@ PREFIX = "command."
 _numbers = itertools.count(time.time_ns())
 
 
-def start_in_userland(launcher: Launcher, program: Program) -> Start:
-    """Return a function that starts a program through the launcher, or raise SsiError."""
+def check_mounted() -> None:
+    """Raise SsiError if the node has no userland."""
     if not is_mounted(USERLAND):
         raise SsiError("the root is not mounted yet")
+
+
+def start_in_userland(launcher: Launcher, program: Program) -> Start:
+    """Return a function that starts a program through the launcher, or raise SsiError."""
+    check_mounted()
 
     async def start(fds: Sequence[int]) -> Child:
         key = f"{PREFIX}{next(_numbers)}"

@@ -6,14 +6,24 @@ from __future__ import annotations
 import asyncio
 import logging
 import signal
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from ssi.common import packets, wire
 from ssi.common.changes import Credit
 from ssi.common.errors import ProtocolError, SsiError
 from ssi.common.packets import Kind, Packet, Used
+from ssi.common.tools import BIN, PATH
 from ssi.common.wire import Message, decode, get_flag, get_int, get_object, get_text
-from ssi.node.userland.command import Command, Start, start_in_ramdisk, start_in_userland
+from ssi.node.userland.command import (
+    Child,
+    Command,
+    Start,
+    check_mounted,
+    start_in_ramdisk,
+    start_in_userland,
+)
+from ssi.node.userland.distribution import read_variables
+from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import LEADS, STAYS, Launcher, Program
 from ssi.node.userland.stdio import Streams, make_pipes, make_terminal
 from ssi.node.userland.streamline import StreamLine
@@ -24,8 +34,8 @@ ENVIRONMENT = {
     "HOME": "/root",
     "LANG": "C.UTF-8",
     "LOGNAME": "root",
-    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-    "SHELL": "/bin/bash",
+    "PATH": PATH,
+    "SHELL": "/bin/sh",
     "USER": "root",
 }
 
@@ -86,6 +96,7 @@ class Commands:
         self._launcher = launcher
         self._group = group
         self._running: dict[int, _Running] = {}
+        self._of_root: dict[str, str] = {}
         line.on_packet = self._on_packet
         line.on_begin = self._hang_up
         line.begin()
@@ -145,20 +156,29 @@ class Commands:
             self._end(running.number, status, why, taken=running.command.taken)
 
     def _prepare(self, argv: list[str], options: Message) -> Start:
-        environment, session = dict(ENVIRONMENT), True
+        given: dict[str, str] = {}
+        in_ramdisk, session = get_flag(options, "ramdisk"), True
         if "environment" in options:
-            environment |= wire.get(options, "environment", Mapping[str, str])
+            given |= wire.get(options, "environment", Mapping[str, str])
         if "terminal" in options:
-            environment["TERM"] = get_text(get_object(options, "terminal"), "name")
+            given["TERM"] = get_text(get_object(options, "terminal"), "name")
             # setsid creates the session, so that the terminal becomes the controlling terminal.
-            argv, session = ["setsid", "-c", "--", *argv], False
-        if get_flag(options, "ramdisk"):
-            return start_in_ramdisk(argv, environment, session=session)
-        program = Program(
-            argv, environment, cwd=ENVIRONMENT["HOME"], session=session,
-            group=LEADS if session else STAYS,
-        )  # fmt: skip
-        return start_in_userland(self._launcher, program)
+            argv, session = ["setsid" if in_ramdisk else f"{BIN}/setsid", "-c", "--", *argv], False
+        if in_ramdisk:
+            return start_in_ramdisk(argv, ENVIRONMENT | given, session=session)
+        check_mounted()
+
+        async def start(fds: Sequence[int]) -> Child:
+            if not self._of_root:
+                await self._launcher.wait_connected()  # the userland is complete then
+                self._of_root = await in_userland(read_variables)
+            program = Program(
+                argv, ENVIRONMENT | self._of_root | given, cwd=ENVIRONMENT["HOME"],
+                session=session, group=LEADS if session else STAYS,
+            )  # fmt: skip
+            return await start_in_userland(self._launcher, program)(fds)
+
+        return start
 
     def _end(self, number: int, status: int | None, why: str, *, taken: int = 0) -> None:
         # The reason may quote a word that is longer than a packet.

@@ -22,6 +22,7 @@ from pathlib import Path
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
 from ssi.common.frames import Packed
+from ssi.common.tools import BIN
 from ssi.common.wire import Value
 from ssi.node.base.peer import read_peer
 from ssi.node.base.processes import is_ending, reap, start_process
@@ -158,11 +159,11 @@ def _pack_start(
 
 
 def check_program() -> None:
-    """Raise SsiError if the root, which must be mounted, has no launcher."""
-    if not PROGRAM.exists():
+    """Raise SsiError if the root, which must be mounted, has no launcher or no private tools."""
+    if not (PROGRAM.exists() and Path(f"{SYSROOT}{BIN}").exists()):
         raise SsiError(
-            "the root has no launcher, as an older version has built it: `ssi start --fresh` "
-            "begins with a new copy",
+            "the root has no launcher or no tools, as an older version has built it: `ssi start` "
+            "without -i renews them",
         )
 
 

@@ -12,6 +12,7 @@ import os
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.tools import BIN
 from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_until
@@ -154,9 +155,10 @@ async def enter_userland(node: int, life: str) -> None:
     )  # fmt: skip
 
 
-def userland_argv(argv: list[str]) -> list[str]:
-    """Return the command that runs `argv` in the userland."""
-    return ["nsenter", f"--mount={USERLAND}", "--", *argv]
+def script_argv(script: str, *words: str) -> list[str]:
+    """Return the command that runs a shell script in the userland, with ssi's private tools."""
+    shell = f"{BIN}/sh", "-c", f"export PATH={BIN}; {script}", "sh"
+    return ["nsenter", f"--mount={USERLAND}", "--", *shell, *words]
 
 
 async def tidy(node: int, life: str) -> None:
@@ -164,7 +166,7 @@ async def tidy(node: int, life: str) -> None:
 
     /sbin/make-userland has made that directory; this work can wait until the node is up.
     """
-    await run(*userland_argv(["/bin/sh", "-c", TIDY, "sh", str(node), life]))
+    await run(*script_argv(TIDY, str(node), life))
 
 
 def _release_loops() -> None:

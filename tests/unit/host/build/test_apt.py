@@ -111,3 +111,10 @@ def test_a_vendors_stable_is_not_taken_for_debian(tmp_path, monkeypatch):
     assert choose_mirror([vendor, unknown, debian]).uri == debian.uris[0]
     assert choose_mirror([vendor, unknown]).uri == unknown.uris[0]
     assert choose_mirror([vendor]).uri == vendor.uris[0]  # a company's copy has its own origin
+
+
+def test_a_list_of_mirrors_in_a_file_becomes_its_first_mirror(tmp_path):
+    (tmp_path / "debian.list").write_text("# near\nhttp://near.example/debian\tpriority:1\n")
+    mirror = choose_mirror(parse_list(f"deb mirror+file://{tmp_path}/debian.list trixie main"))
+    assert (mirror.uri, mirror.is_local) == ("http://near.example/debian", False)
+    assert choose_mirror([], "http://127.0.0.1:3142/debian").is_local

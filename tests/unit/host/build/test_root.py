@@ -15,20 +15,22 @@ import pytest
 from ssi.common.errors import BuildError, UsageError
 from ssi.host.build import compiled, installer, overlay, userland
 from ssi.host.build import recipe as recipe_module
+from ssi.host.build.base import tools_artifact
 from ssi.host.build.installer import Installation, Outcome, install, installer_argv
 from ssi.host.build.options import BuildOptions
 from ssi.host.build.ramdisk import MANIFEST, Manifest, check_kernel_version, list_libraries
 from ssi.host.build.recipe import read_recipe
 from ssi.host.build.root import software_artifact
-from ssi.host.build.userland import check_versions, mmdebstrap_argv, userland_artifact
+from ssi.host.build.userland import mmdebstrap_argv, userland_artifact
 from ssi.host.uml.notify import Kind, Notification
 
 
 def test_overlay_is_the_same_each_time(tmp_path: Path) -> None:
     recipe = read_recipe(None)
     paths = [tmp_path / "1.tar", tmp_path / "2.tar"]
+    tarfile.open(tmp_path / "tools", "w").close()
     for path in paths:
-        overlay.write_overlay(recipe, path)
+        overlay.write_overlay(recipe, tmp_path / "tools", path)
     assert paths[0].read_bytes() == paths[1].read_bytes()
     with tarfile.open(paths[0]) as tar:
         members = {member.name: member for member in tar}
@@ -50,13 +52,11 @@ def test_overlay_is_the_same_each_time(tmp_path: Path) -> None:
     assert getpass.getuser() == "root" or getpass.getuser() not in str(members)
 
 
-def test_a_suite_that_is_too_old_is_refused() -> None:
-    trixie = {"python3": "3.13.5-1", "criu": "4.1.1-1"}
-    check_versions(read_recipe(None), "trixie", trixie.__getitem__)
-    for name, version in {"python3": "3.11.2-1+b1", "criu": "3.17.1-2+deb12u2"}.items():
-        with pytest.raises(BuildError, match=f"bookworm has {name} 3.1") as caught:
-            check_versions(read_recipe(None), "bookworm", {**trixie, name: version}.__getitem__)
-        assert caught.value.hint == "--suite trixie"
+def test_another_suite_needs_none_of_the_clusters_packages(tmp_path: Path) -> None:
+    assert "criu" in read_recipe(None).packages("trixie", ())
+    assert "criu" not in read_recipe(None).packages("bookworm", ())
+    (tmp_path / "recipe.toml").write_text("cluster = ['x']\nleast = ['criu 4.1']\n")
+    assert read_recipe(tmp_path).packages("any", ()) == ["x"]
 
 
 def test_the_root_gets_what_its_ramdisk_builder_imports() -> None:
@@ -72,7 +72,8 @@ def test_the_root_is_made_from_all_native_sources_of_its_own() -> None:
     for source in (path for path in listed if path.suffix in {".c", ".h"}):
         needed = {(source.parent / name).resolve() for name in included.findall(source.read_text())}
         assert needed <= {path.resolve() for path in listed}, source
-    inputs = set(software_artifact(BuildOptions()).inputs)
+    tools = tools_artifact(userland_artifact(BuildOptions()))
+    inputs = set(software_artifact(BuildOptions(), tools).inputs)
     assert {"bin/command.c", "lib/local.h", "libssi/ssi.h", "compiled.py", "native.py"} <= inputs
 
 

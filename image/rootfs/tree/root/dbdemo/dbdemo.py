@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/lib/ssi/tools/bin/python3
 # SPDX-License-Identifier: GPL-2.0-or-later
 """dbdemo.py FILE: "processes" the records of a file, a line each, on whichever node it is told.
 

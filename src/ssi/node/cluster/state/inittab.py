@@ -15,6 +15,7 @@ from ssi.common import wire
 from ssi.common.errors import ProtocolError, UsageError
 from ssi.common.nodes import parse_nodes
 from ssi.common.textfile import split_lines
+from ssi.common.tools import BIN
 from ssi.common.wire import Message, Record, Value
 
 LEVELS = "0123456S"
@@ -30,7 +31,9 @@ ACTIONS = (*BEFORE, *IN_LEVEL, *AT_TIMES, "service", "initdefault", "off")
 
 MAX_ENTRIES = 500
 
-CONSOLE = "con:S12345:respawn@all:/sbin/agetty --noclear -L ${CONSOLE#/dev/} 115200 xterm-256color"
+CONSOLE = (
+    f"con:S12345:respawn@all:{BIN}/agetty --noclear -L ${{CONSOLE#/dev/}} 115200 xterm-256color"
+)
 """The entry for a root without inittab.ssi: a login on each console."""
 
 SHIPPED = ("ssh", "dbus")

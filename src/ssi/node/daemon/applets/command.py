@@ -121,13 +121,13 @@ def serve_applets(
 
     async def run(request: Request, output: Output) -> int:
         options = argparse.Namespace()
-        if request.name in PARSERS:
-            try:
+        try:
+            if request.name in PARSERS:
                 options = PARSERS[request.name]().parse_args(list(request.argv[1:]))
-            except _Help as text:
-                await output.write(str(text))
-                return 0
-        return await HANDLERS[request.name](invoke(request, output, options))
+            return await HANDLERS[request.name](invoke(request, output, options))
+        except _Help as text:
+            await output.write(str(text))
+            return 0
 
     for name in HANDLERS:
         server.serve(name, run)

@@ -24,6 +24,8 @@ from ssi.node.daemon.applets.command import (
     command,
 )
 from ssi.node.services.address.conf import FILE
+from ssi.node.userland import distribution
+from ssi.node.userland.inside import in_userland
 
 STATES = ", ".join(NodeState)
 
@@ -88,7 +90,7 @@ def _add_cluster_arguments(parser: Parser) -> None:
     )  # fmt: skip
     more.add_argument(
         "topic", nargs="?", choices=("features", "disks"),
-        help="show the features of this node's kernel, or the halves of a mirrored root",
+        help="show the features of this node's kernel and of the root, or the halves of a mirror",
     )  # fmt: skip
     more.add_argument("-V", metavar="NODE", help="show all that is known of NODE")
 
@@ -194,7 +196,8 @@ async def _set_state(call: Invocation) -> int:
 
 async def _list_features() -> list[dict[str, object]]:
     await asyncio.to_thread(features.list_missing)
+    rows = [(one.name, bool(one), one.without) for one in features.ALL]
     return [
-        {"feature": one.name, "present": _yes(one), "effect": "" if one else one.without}
-        for one in features.ALL
+        {"feature": name, "present": _yes(present), "effect": "" if present else effect}
+        for name, present, effect in rows + await in_userland(distribution.list_features)
     ]

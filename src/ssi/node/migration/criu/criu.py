@@ -15,15 +15,16 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
+from ssi.common.tools import BIN, OWN_PATH
 from ssi.node.base.processes import URGENT, start_process
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.migration.criu.rewrite import find_port
 from ssi.node.porter.program import close_all
 from ssi.node.process.inquiries import Refusal
 from ssi.node.userland.launcher import Program
-from ssi.node.userland.root import SYSROOT, USERLAND
+from ssi.node.userland.root import SYSROOT, script_argv
 
-PROGRAM = "/usr/sbin/criu"
+PROGRAM = f"{BIN}/criu"
 DIRECTORY = "/usr/lib/ssi/criu"
 PRELOADED = "/usr/lib/ssi/criu.preload.so"
 WITHOUT = "/usr/lib/ssi/criu.without"
@@ -50,9 +51,6 @@ class TransferMode(enum.IntEnum):
 
 KNOWN = Path("/run/ssi/public/criu.kdat")
 """CRIU's cached findings about this kernel: probing would take a tenth of a second each time."""
-
-WHOLE = Path("/run/ssi/criu.whole")
-"""This file exists if CRIU does not load without the libraries that WITHOUT replaces."""
 
 _TOP, _TOP_OF_UML = 0x7FFFFFFFF000, 0x7F8000000000
 """Where a process's addresses end: CRIU knows one answer for all kernels of this machine."""
@@ -94,8 +92,7 @@ def environment(move: str) -> dict[str, str]:
     # 130: without hardware breakpoints, which UML has not.
     return {
         VARIABLE: move, "LD_PRELOAD": PRELOADED, "CRIU_FAULT": "130",
-        "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
-        **({} if WHOLE.exists() else {"LD_LIBRARY_PATH": WITHOUT}),
+        "PATH": OWN_PATH, "LD_LIBRARY_PATH": WITHOUT,
     }  # fmt: skip
 
 
@@ -109,7 +106,7 @@ async def learn_kernel() -> None:
         installed = await asyncio.to_thread(_ROOTS_PROGRAM.stat)
     except FileNotFoundError:
         raise CannotMove(
-            "this root has no CRIU", hint="apt-get install criu (4.1 or newer)",
+            "this root has no CRIU", hint=f"{PROGRAM} has been removed",
             number=errno.EOPNOTSUPP,
         ) from None  # fmt: skip
     with contextlib.suppress(FileNotFoundError):
@@ -124,7 +121,7 @@ async def learn_kernel() -> None:
         f"{PROGRAM} check >&2; cat /run/criu.kdat"
     )
     process = await asyncio.create_subprocess_exec(
-        "nsenter", f"--mount={USERLAND}", "unshare", "--mount", "sh", "-c", script,
+        *script_argv('exec unshare --mount sh -c "$1"', script),
         stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
     known, output = await process.communicate()
@@ -133,14 +130,6 @@ async def learn_kernel() -> None:
         raise CannotMove(f"this kernel is not fit for CRIU: {lines[-1]}")
     if "User Mode Linux" in Path("/proc/cpuinfo").read_text():
         known = known.replace(struct.pack("<Q", _TOP), struct.pack("<Q", _TOP_OF_UML))
-    WHOLE.unlink(missing_ok=True)
-    short = await asyncio.create_subprocess_exec(
-        ENTER, os.fspath(USERLAND), PROGRAM, "--version", env=environment(""),
-        stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.DEVNULL,
-    )  # fmt: skip
-    if await short.wait():
-        # This CRIU was built to resolve all symbols at its start.
-        WHOLE.touch()
     replace_file(KNOWN, known)
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -37,7 +36,8 @@ def _read(path: Path) -> bytes:
 def _list_known() -> set[str]:
     """Return the names by which a line may mean a unit."""
     stems = {name.rpartition(".")[0] for name in Catalog().list_names()}
-    return {*stems, *(stem.removesuffix("@") for stem in stems), *os.listdir("/etc/init.d")}
+    scripts = (path.name for path in Path("/etc/init.d").glob("*"))
+    return {*stems, *(stem.removesuffix("@") for stem in stems), *scripts}
 
 
 async def read_inittab() -> Inittab:

@@ -11,12 +11,13 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 
+from ssi.common.tools import PATH
 from ssi.node.base.marks import Mark
 from ssi.node.base.processes import find_start
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.inittab import Entry
-from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.process.supervision import Process, Supervisor
 from ssi.node.userland.launcher import LOST, Program
 
 logger = logging.getLogger(__name__)

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ssi.common.errors import SsiError
+from ssi.common.tools import PATH
 from ssi.node.base.marks import Mark, mark_process
 from ssi.node.base.processes import start_of
 from ssi.node.base.smallfiles import on_failure
@@ -31,7 +32,7 @@ from ssi.node.cluster.state.program import Program
 from ssi.node.cluster.state.slots import ENDS, UNKNOWN, Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.process.lineages import Choice
-from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.process.supervision import Process, Supervisor
 from ssi.node.services.keepalive.plan import is_time, lineage_of
 from ssi.node.userland.accounts import Account, find_account
 from ssi.node.userland.launcher import Program as Start

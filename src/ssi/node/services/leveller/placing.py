@@ -36,7 +36,7 @@ PLACE = "place"
 DISPATCHERS = frozenset({"make", "gmake", "ninja", "xargs", "parallel"})
 """Programs that stay where they are called: from elsewhere, their jobs could not use this node."""
 
-SHELLS = frozenset({"sh", "dash", "bash"})
+SHELLS = frozenset({"sh", "ash", "dash", "bash"})
 """Programs that begin where they are called, because their commands may be dispatchers."""
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""This node's mounts. The userland's own mount(8) makes them, as it knows tags and helpers."""
+"""This node's mounts. mount(8) makes them in the userland, as it knows tags and helpers."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ssi.common import wire
 from ssi.common.errors import SsiError
+from ssi.common.tools import OWN_PATH
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.state.mounts import Mount, Mounts
@@ -21,12 +22,10 @@ from ssi.node.userland.launcher import Launcher, Program
 logger = logging.getLogger(__name__)
 
 RECORD = Path("/run/ssi/mounts.json")
-ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
-"""Without /usr/local/bin, whose `mount` would call ssid."""
 PROGRAM_S = 60.0
 
 # As with systemd, only errors that are left in the file system prevent the mount.
-CHECK = 'fsck -aM -t "$0" "$1" >&2; [ $(($? & 4)) = 0 ] || [ ! -x /usr/sbin/fsck ]'
+CHECK = 'fsck -aM -t "$0" "$1" >&2; [ $(($? & 4)) = 0 ] || ! command -v fsck'
 
 
 class LocalMounts:
@@ -50,7 +49,7 @@ class LocalMounts:
 
         command = Command(collect, lambda _: asyncio.sleep(0))
         command.feed(b"")
-        start = start_in_userland(self._launcher, Program(argv, ENVIRONMENT, cwd))
+        start = start_in_userland(self._launcher, Program(argv, {"PATH": OWN_PATH}, cwd))
         running = asyncio.create_task(command.run(start))
         try:
             # Not a plain timeout, which would wait for a program that no signal ends.

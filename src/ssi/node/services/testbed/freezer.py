@@ -8,6 +8,7 @@ import os
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.tools import TOOLS
 from ssi.node.base.processes import list_userland, read_stat
 from ssi.node.base.waiting import wait_until
 from ssi.node.userland.root import SYSROOT, mount_once
@@ -23,7 +24,9 @@ def _list_frozen() -> set[int]:
 
 def _is_helper(pid: int) -> bool:
     """Return whether ssid or other nodes need this process of the userland."""
-    is_ours = os.readlink(f"/proc/{pid}/exe").removeprefix(str(SYSROOT)).startswith("/usr/lib/ssi/")
+    program = os.readlink(f"/proc/{pid}/exe").removeprefix(str(SYSROOT))
+    # Users run the private tools where the root lacks a program.
+    is_ours = program.startswith("/usr/lib/ssi/") and not program.startswith(TOOLS)
     return is_ours or int(read_stat(pid)[1]) == os.getpid()
 
 

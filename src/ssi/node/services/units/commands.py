@@ -8,9 +8,10 @@ import os
 import secrets
 from collections.abc import Mapping, Sequence
 
+from ssi.common.tools import BIN
 from ssi.node.base.marks import Mark
 from ssi.node.base.smallfiles import closing_fd
-from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.process.supervision import Process, Supervisor
 from ssi.node.services.units import execution
 from ssi.node.services.units.unit import Command, Unit
 from ssi.node.userland.inside import in_userland
@@ -45,7 +46,7 @@ class Commands:
             try:
                 key = LOGGER + secrets.token_hex(8)
                 await self._supervisor.start(
-                    key, Program(argv, {"PATH": PATH}), [reading, null, null]
+                    key, Program(argv, {"PATH": BIN}), [reading, null, null]
                 )
             finally:
                 os.close(reading)

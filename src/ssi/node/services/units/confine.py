@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """confine.py PATH ARG0 ARG...: executes a unit's command in its sandbox.
 
-The root's Python runs this file as root, and the file imports nothing of SSI. $SANDBOX has
+ssi's own Python runs this file as root, and the file imports nothing of SSI. $SANDBOX has
 sandbox.py's instructions as JSON, with the command's account and environment: a variable of the
 unit must not steer a process of root.
 """
@@ -19,6 +19,9 @@ import sys
 
 NAMESPACE, EXEC = 226, 203
 """systemd's exit statuses."""
+
+_GROUPS = "/usr/lib/ssi/tools/lib/system-calls"
+"""The output of `systemd-analyze syscall-filter`."""
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
@@ -152,20 +155,14 @@ def _become(uid: int, gid: int, dropped: int, ambient: int, secure_bits: int) ->
 
 def _read_groups() -> dict[str, list[str]]:
     """Return systemd's groups of system calls, such as @system-service."""
-    reading, writing = os.pipe()
-    argv = ["/usr/bin/systemd-analyze", "syscall-filter", "--no-pager", "--quiet"]
-    child = os.posix_spawn(argv[0], argv, {}, file_actions=[(os.POSIX_SPAWN_DUP2, writing, 1)])
-    os.close(writing)
     groups: dict[str, list[str]] = {}
     members: list[str] = []
-    with os.fdopen(reading) as lines:
+    with open(_GROUPS) as lines:  # noqa: PTH123 - pathlib takes long to import
         for line in lines:
             if line.startswith("@"):
                 members = groups[line.strip()] = []
             elif line.startswith(" ") and "#" not in line:
                 members += line.split()
-    if os.waitpid(child, 0)[1] or "@default" not in groups:
-        raise OSError(errno.EIO, "systemd-analyze does not list the groups of system calls")
     return groups
 
 

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.textfile import read_text
-from ssi.node.process.supervision import PATH
+from ssi.common.tools import BIN, PATH
 from ssi.node.services.units.sandbox import describe_sandbox, has_private_tmp
 from ssi.node.services.units.syntax import (
     expand_variables,
@@ -34,7 +34,7 @@ from ssi.node.userland.accounts import Account, find_account
 from ssi.node.userland.launcher import Program
 
 ROOT = Path("/")
-CONFINE = ("/usr/bin/python3", "-IS", "/usr/lib/ssi/src/ssi/node/services/units/confine.py")
+CONFINE = (f"{BIN}/python3", "/usr/lib/ssi/src/ssi/node/services/units/confine.py")
 
 DIRECTORIES = {
     "RuntimeDirectory": "/run", "StateDirectory": "/var/lib", "CacheDirectory": "/var/cache",
@@ -57,9 +57,10 @@ HONOURED = {
 }  # fmt: skip
 
 ADD_ACCOUNT = """\
-getent passwd "$1" >/dev/null || {
-    groupadd --system --force "$2" && useradd --system -g "$2" -d / -s /usr/sbin/nologin "$1"
-}"""
+getent passwd "$1" >/dev/null && exit
+command -v useradd >/dev/null || exec systemd-sysusers --inline "g $2 -" "u $1 -:$2"
+groupadd --system --force "$2" && useradd --system -g "$2" -d / -s /usr/sbin/nologin "$1"
+"""
 """DynamicUser= gets a lasting account: its files are on the root, for each node that follows."""
 
 

@@ -11,10 +11,11 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
+from ssi.common.tools import BIN, PATH
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import MAX_UNITS, Give, Links, SetEnabled, Verb
 from ssi.node.cluster.state.state import State
-from ssi.node.process.supervision import PATH, Supervisor
+from ssi.node.process.supervision import Supervisor
 from ssi.node.services.units import plan
 from ssi.node.services.units.catalog import Catalog, is_run
 from ssi.node.services.units.checks import find_fault
@@ -34,9 +35,11 @@ COMMIT_S = 60.0
 GENERATORS = ("/usr/lib/systemd/system-generators", "/etc/systemd/system-generators")
 
 # The link changes at once: another node may be reading the units.
-GENERATE = """\
+GENERATE = f"""\
 cd /run/systemd && new=$(mktemp -d "$PWD/generator.XXXXXX") && chmod 755 "$new" || exit
-for program; do timeout 60 "$program" "$new" "$new" "$new"; done
+for program; do
+    timeout 60 env PATH={PATH} "$program" "$new" "$new" "$new"
+done
 old=$(readlink generator)
 ln -s "$new" "$new.link" && mv -T "$new.link" generator && rm -rf -- "$old"
 """
@@ -112,7 +115,7 @@ async def generate(supervisor: Supervisor) -> None:
     """Run the packages' generators, which make units and links, as PostgreSQL's does."""
     if programs := await in_userland(_list_generators):
         commands, key = Commands(supervisor), f"generator.{secrets.token_hex(8)}"
-        program = Program(["sh", "-c", GENERATE, "sh", *programs], {"PATH": PATH})
+        program = Program(["sh", "-c", GENERATE, "sh", *programs], {"PATH": BIN})
         try:
             await asyncio.shield(commands.run_helper(key, Unit("generator.service"), program))
         finally:

@@ -14,9 +14,10 @@ from typing import Any
 
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
+from ssi.common.tools import OWN_PATH
 from ssi.node.base.processes import find_start
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.process.supervision import PATH, Process, Supervisor
+from ssi.node.process.supervision import Process, Supervisor
 from ssi.node.services.units import execution, journal, lifecycle, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
@@ -172,7 +173,7 @@ class Runner(Standing):
             user = execution.name_user(unit)
             argv = ["sh", "-c", execution.ADD_ACCOUNT, "sh", user, unit.one("Group", user)]
             key = f"{self._prefix}{self.status.action}"
-            await self._commands.run_helper(key, unit, Program(argv, {"PATH": PATH}))
+            await self._commands.run_helper(key, unit, Program(argv, {"PATH": OWN_PATH}))
         if unit.kind in {"service", "socket"}:
             await in_userland(lambda: execution.make_directories(unit))
         if unit.kind == "socket" and not self.fds:

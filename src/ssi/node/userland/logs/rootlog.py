@@ -15,7 +15,7 @@ import os
 
 from ssi.common.logline import LogLine
 from ssi.node.base.smallfiles import closing_fd
-from ssi.node.userland.root import userland_argv
+from ssi.node.userland.root import script_argv
 
 LIMIT = 1 << 20
 """Bytes after which a file is rotated; the previous file is kept as NAME.log.1."""
@@ -26,8 +26,8 @@ MAX_PENDING = 500
 PIPE = 256 * 1024
 AGAIN_S = 1.0
 
-# One process writes all files. Each recipe's root has busybox, whose awk does not wait until a
-# buffer is full. A boot begins new files, so a crash's last lines are in the previous files. The
+# One process writes all files. The awk of busybox does not wait until a buffer is full.
+# A boot begins new files, so a crash's last lines are in the previous files. The
 # program comes by a descriptor, so that a list of processes has one short line.
 WRITER = """\
 cd /var/log/cluster || exit
@@ -105,7 +105,7 @@ class RootLog:
                     fcntl.fcntl(self._pipe, fcntl.F_SETPIPE_SZ, PIPE)
                 begin, self._begin = "begin" * self._begin, False
                 process = await asyncio.create_subprocess_exec(
-                    *userland_argv(["/bin/sh", "-c", WRITER, "sh", str(LIMIT), begin]),
+                    *script_argv(WRITER, str(LIMIT), begin),
                     stdin=read_end, stdout=asyncio.subprocess.DEVNULL,
                     stderr=asyncio.subprocess.DEVNULL, start_new_session=True,
                 )  # fmt: skip

@@ -113,7 +113,7 @@ def test_excess_lines_for_the_host_are_dropped_and_counted(monkeypatch: pytest.M
 
 
 def test_a_pipe_that_is_full_blocks_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rootlog, "userland_argv", lambda _: ["sleep", "60"])
+    monkeypatch.setattr(rootlog, "script_argv", lambda *_: ["sleep", "60"])
 
     async def run() -> None:
         log = RootLog()
@@ -137,7 +137,9 @@ def test_what_the_root_gets(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> 
     monkeypatch.setattr(rootlog, "WRITER", script)
     monkeypatch.setattr(rootlog, "LIMIT", 1000)
     monkeypatch.setattr(rootlog, "AGAIN_S", 0.01)
-    monkeypatch.setattr(rootlog, "userland_argv", lambda argv: argv)
+    monkeypatch.setattr(
+        rootlog, "script_argv", lambda text, *words: ["sh", "-c", text, "sh", *words]
+    )
     (tmp_path / "corosync.log").write_text("former life\n")
 
     async def wait_for(name: str, text: str) -> None:

@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The places of ssi's private tools in a root, and of an imported image's variables."""
+
+TOOLS = "/usr/lib/ssi/tools"
+"""Programs of Debian 13 with their own loader and libraries (ssi.host.build.tools)."""
+
+BIN = f"{TOOLS}/bin"
+
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""For the programs of users."""
+
+OWN_PATH = f"{BIN}:/usr/sbin:/usr/bin:/sbin:/bin"
+"""For ssi's own commands. /usr/local/bin has a `mount` that would call ssid."""
+
+SHELL = "sh", "-c", 'command -v bash >/dev/null && exec bash "$@"; exec sh "$@"', "sh"
+"""Runs the root's best shell with the arguments that follow."""
+
+IMAGE_VARIABLES = "/etc/profile.d/ssi-image.sh"
+"""Has a line `export NAME=VALUE` for each variable of a container image."""

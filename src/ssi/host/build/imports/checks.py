@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The refusals of an import: too many files for the root, no system, another architecture."""
+
+from __future__ import annotations
+
+import collections
+import tarfile
+
+from ssi.common.errors import BuildError
+from ssi.host.build.imports.sources import XATTR, read_start
+from ssi.host.build.imports.tree import File, Tree
+from ssi.host.build.installer import JOURNAL_MIB, JOURNALS
+
+BLOCK, IN_INODE, POINTERS = 4096, 3864, 500
+RESERVED = JOURNALS * (JOURNAL_MIB + 1) + 16 << 20
+"""GFS2's files for each node, and the room in which nodes boot."""
+
+OURS = "x86_64"
+MACHINES = {
+    3: "i386", 8: "mips", 21: "ppc64", 22: "s390x", 40: "arm", 62: OURS, 183: "arm64 (aarch64)",
+    243: "riscv", 258: "loong64",
+}  # fmt: skip
+TOPS = "bin", "etc", "usr"
+
+
+class Room:
+    """Adds up what files take on GFS2."""
+
+    def __init__(self, size_mib: int, times: int = 1) -> None:
+        """The files may take so many `times` the root's size."""
+        self._size_mib, self._times = size_mib, times
+        self._used = RESERVED + (size_mib << 10)  # the bitmaps
+
+    def add(self, info: tarfile.TarInfo) -> None:
+        """Count a file."""
+        data = -(-info.size // BLOCK) if info.size > IN_INODE else 0
+        has_attributes = any(key.startswith(XATTR) for key in info.pax_headers)
+        blocks = (not info.islnk()) + has_attributes + data + data // POINTERS
+        self._used += blocks * BLOCK + 128  # with its entry in the directory
+
+    def check(self, how: str = "") -> None:
+        """Raise BuildError if the files do not fit."""
+        if self._used > self._times * self._size_mib << 20:
+            raise BuildError(
+                f"too large for a root of {self._size_mib}M: the files and the journals need "
+                f"{(self._used >> 20) + 1}M{how}",
+                hint=f"give a larger size, such as --size {(self._used >> 29) + 1}G",
+            )
+
+    def admit(self, info: tarfile.TarInfo) -> None:
+        """Count a file of an archive that goes on; raise BuildError if it does not fit."""
+        self.add(info)
+        self.check(f" up to {info.name!r:.200}")
+
+
+def _read_machine(file: File | None) -> str:
+    start = read_start(file, 20) if file and file.info.isreg() and file.info.mode & 0o111 else b""
+    if len(start) < 20 or not start.startswith(b"\x7fELF"):
+        return ""
+    number = int.from_bytes(start[18:], "little" if start[5] == 1 else "big")
+    name = MACHINES.get(number, f"machine {number}")
+    return "x32" if name == OURS and start[4] == 1 else name
+
+
+def check_system(tree: Tree) -> None:
+    """Raise BuildError unless `tree` is a root for x86_64. The shell decides, or most programs."""
+    has_top = any(map(tree.find, TOPS))
+    if not has_top and (inner := [one for one in tree.glob("*") if tree.find(f"{one}/etc")]):
+        raise BuildError(
+            f"the system is in the directory {inner[0]!r:.200}, not at the top",
+            hint="name that directory, or pack it by `tar -C DIRECTORY -cf FILE .`",
+        )
+    machine = _read_machine(tree.find("bin/sh"))
+    if not machine:
+        machines = collections.Counter(filter(None, (_read_machine(one) for _, one in tree.walk())))
+        machine = max(machines, key=machines.__getitem__, default="")
+    if not (machine or has_top):
+        raise BuildError("this is no root of a Linux system: it has no program, /bin, /etc or /usr")
+    if machine not in {"", OURS}:
+        raise BuildError(f"the programs are for another architecture, {machine}: nodes are {OURS}")

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Container images: an OCI layout, the archive of `docker save`, and skopeo's directory."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import re
+import tarfile
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from ssi.common.errors import BuildError
+from ssi.common.wire import Value
+from ssi.host.build.imports.sources import Spool, Stream, opened, read_start
+from ssi.host.build.imports.tree import File, Tree
+
+PLATFORM = "linux/amd64"
+MAX_JSON = 16 << 20
+
+BLOB = re.compile(r"(\./)?(blobs/\w+/\w+|[0-9a-f]{64}(\.tar(\.gz)?|/layer\.tar)?)")
+"""The names that tools give to layers."""
+
+_DIGEST = re.compile(r"(?:blobs/sha256/)?([0-9a-f]{64})")
+
+
+class Image(Value):
+    """An image for one platform."""
+
+    platform: str
+    layers: tuple[str, ...] = ()
+    """The names in the archive, from the bottom."""
+    digests: tuple[str, ...] = ()
+    """Of the layers without their compression."""
+    variables: tuple[str, ...] = ()
+
+
+def is_image(archive: Tree) -> bool:
+    """Return whether an archive has an image's layers, not a root's files."""
+    has_index = any(map(archive.find, ("manifest.json", "oci-layout", "index.json")))
+    return has_index and not any(map(archive.find, ("bin", "etc", "usr")))
+
+
+def _find(archive: Tree, name: str) -> File:
+    file = archive.find(name)
+    if not file or not file.info.isreg():
+        raise BuildError(f"the image is damaged: {name!r:.200} is missing")
+    return file
+
+
+def _check_digest(name: str, wanted: str, found: str) -> None:
+    if wanted != found:
+        raise BuildError(f"the image is damaged: {name!r:.200} does not match its digest")
+
+
+def _read_json(archive: Tree, name: str) -> Any:  # noqa: ANN401 - as JSON is
+    data = read_start(_find(archive, name), MAX_JSON)
+    if digest := _DIGEST.fullmatch(name):
+        _check_digest(name, digest[1], hashlib.sha256(data).hexdigest())
+    return json.loads(data)
+
+
+def _name_platform(table: dict[str, Any]) -> str:
+    return f"{table.get('os') or 'linux'}/{table.get('architecture') or 'amd64'}"
+
+
+def _describe(archive: Tree, configuration: str, layers: list[str]) -> Image:
+    table = _read_json(archive, configuration)
+    return Image(
+        _name_platform(table), tuple(map(str, layers)),
+        tuple(map(str, table.get("rootfs", {}).get("diff_ids") or ())),
+        tuple(map(str, (table.get("config") or {}).get("Env") or ())),
+    )  # fmt: skip
+
+
+def _list_images(archive: Tree, name: str) -> Iterator[Image]:
+    def locate(descriptor: dict[str, str]) -> str:
+        kind, digest = descriptor["digest"].split(":")
+        return f"blobs/{kind}/{digest}" if archive.find("blobs") else digest
+
+    table = _read_json(archive, name)
+    if isinstance(table, list):
+        yield from (_describe(archive, one["Config"], one["Layers"] or []) for one in table)
+    elif "manifests" in table:
+        for one in table["manifests"] or ():
+            platform = _name_platform(one.get("platform", {}))
+            # An archive may lack the files of other platforms.
+            yield from (
+                _list_images(archive, locate(one)) if platform == PLATFORM else [Image(platform)]
+            )
+    else:
+        yield _describe(archive, locate(table["config"]), [*map(locate, table["layers"] or ())])
+
+
+def choose_image(archive: Tree) -> Image:
+    """Return the archive's one image that nodes can run, or raise BuildError."""
+    index = "index.json" if archive.find("index.json") else "manifest.json"
+    try:
+        images = {*_list_images(archive, index)}
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
+        raise BuildError(f"the image's description is damaged: {error!r:.200}") from error
+    fitting = [one for one in images if one.platform == PLATFORM and one.layers]
+    others = ", ".join(sorted({one.platform for one in images} - {PLATFORM, "unknown/unknown"}))
+    if others and not fitting:
+        raise BuildError(
+            f"the image is for another architecture, {others!r:.200}: nodes are x86_64",
+            hint=f"pull the image with --platform {PLATFORM}",
+        )
+    if len(fitting) != 1:
+        raise BuildError(
+            f"the archive has {len(fitting)} images with files",
+            hint="save one alone, as by `skopeo copy oci:DIRECTORY:TAG oci-archive:FILE`",
+        )
+    return fitting[0]
+
+
+def read_layer(
+    archive: Tree, image: Image, number: int, spool: Spool, admit: Callable[[tarfile.TarInfo], None]
+) -> list[File]:
+    """Return the files of a layer, or raise BuildError."""
+    name = image.layers[number]
+    file, of_blob = _find(archive, name), _DIGEST.fullmatch(name)
+    of_tar = re.fullmatch("sha256:(.*)", "".join(image.digests[number : number + 1]))
+    with opened(file) as source:
+        blob = Stream(source, file.info.size)
+        # `umoci insert` writes no end, and a digest proves more.
+        files, found = spool.read_tar(
+            io.BufferedReader(blob), admit, needs_end=not (of_blob or of_tar)
+        )
+    if of_blob:
+        _check_digest(name, of_blob[1], blob.sum.hexdigest())
+    elif of_tar:
+        _check_digest(name, of_tar[1], found)
+    return files
