@@ -57,7 +57,9 @@ def make_home(person: Person) -> None:
     cache = person.home / "cache/ssi/images"
     cache.mkdir(parents=True)
     (person.home / "run").mkdir(mode=0o700)
-    images = [path for path in cache_dir().glob("images/*") if path.name != "machine"]
+    images = [
+        path for path in cache_dir().glob("images/*") if path.name not in {"machine", "samples"}
+    ]
     subprocess.run(["cp", "-a", "--sparse=always", *images, cache], check=True)
     if person.uid:
         subprocess.run(["chown", "-R", str(person.uid), person.home], check=True)
