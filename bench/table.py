@@ -27,7 +27,7 @@ from ssi.host.paths import TOP
 BENCHES = (
     "start", "recovery", "idle", "modes", "network", "ics", "streams", "coherence", "operations",
     "ps", "move", "connections", "address", "localhost", "levelling", "building", "jobs", "files",
-    "size", "protocols", "testbed",
+    "size", "protocols", "testbed", "roots",
 )  # fmt: skip
 RESULTS = TOP / "build/bench"
 PAGE = TOP / "bench/figures.md"
