@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ssi.common.tools import TOOLS
 from ssi.host.build.command import Command, run
-from ssi.host.build.compiled import OF_RAMDISK
+from ssi.host.build.compiled import OF_RAMDISK, ONLY_USED
 from ssi.host.build.digest import digest_files
 from ssi.host.build.native import compile_program
 from ssi.host.build.options import SUITE, Report
@@ -55,7 +55,7 @@ def ramdisk_artifact(userland: Artifact) -> Artifact:
         report.step("pack the ramdisk")
         with _unpacked(userland.path, files, work / "root") as root:
             for product in OF_RAMDISK:
-                compile_program(product.sources, root / product.name, product.flags)
+                compile_program(product.sources, root / product.name, product.flags + ONLY_USED)
             said = _run_inside(root, f"/{OURS}/{maker.relative_to(TOP)}", "/ramdisk.zst")
             report.note(f"the ramdisk has {said.partition(': ')[2].strip()}")
             return (root / "ramdisk.zst").replace(work / "ramdisk.zst")
