@@ -19,7 +19,7 @@ pytestmark = pytest.mark.timeout(900)
 
 SUITES = "bookworm", "forky"
 LACKS = {
-    "bookworm": {"python3"}, "forky": {"login", "python3"},
+    "bookworm": {"python3"}, "forky": {"python3"},
     "layered": {"login", "bash", "python3", "hooks"},
 }  # fmt: skip
 
