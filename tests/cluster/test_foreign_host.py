@@ -27,9 +27,9 @@ ENTER = """
 mount --bind "$0" "$0" && cd "$0"
 mount -t proc -o ro proc proc
 mount -t tmpfs -o size=64k,noexec shm dev/shm
-pivot_root . mnt && umount -l /mnt && cd /home
-exec setpriv --reuid=4242 --regid=4242 --clear-groups --no-new-privs \\
-    env -i HOME=/home PATH=/usr/local/bin:/usr/bin LANG=C.UTF-8 sh -ec "$1"
+[ -n "$2" ] || { pivot_root . mnt && umount -l /mnt; }
+exec $2 setpriv --reuid=4242 --regid=4242 --clear-groups --no-new-privs \\
+    env -iC /home HOME=/home PATH=/usr/local/bin:/usr/bin LANG=C.UTF-8 sh -ec "$1"
 """
 
 
@@ -72,8 +72,9 @@ def container(packages, tmp_path_factory):
     shutil.copyfile(make_sample("layered"), tree / "home/image.tar")
     shutil.chown(tree / "home", 4242)
 
-    def run(script):
+    def run(script, *, namespaces=True):
         argv = "unshare", "--mount", "--pid", "--kill-child", "sh", "-ec", ENTER, tree, script
+        argv += ("" if namespaces else "chroot .",)  # as Docker, a chroot allows no user namespace
         done = subprocess.run(
             argv, input="", capture_output=True, text=True, timeout=600, check=False
         )
@@ -109,12 +110,16 @@ def test_a_project_names_an_image_and_has_a_volume(container):
     assert not [word for word in ("preparing", "install the root", "renewed") if word in said]
 
 
-def test_an_imported_root_becomes_the_default(container):
-    said = container("""
-        cat image.tar | ssi build root --from /dev/stdin >&2; ssi start 2 >&2
+def test_an_imported_root_becomes_the_default_without_any_namespace(container):
+    said = container(
+        """
+        cat image.tar | ssi build root --from /dev/stdin >&2; ssi start 2 2>&1
         ssi exec 1 -- portable true; ssi stop >&2
-    """)
-    assert said == "2\n"
+    """,
+        namespaces=False,
+    )
+    assert said.endswith("\n2\n")
+    assert "passt" in said, "it gets no user namespace"
 
 
 def test_both_packages_have_the_docs_and_the_examples(packages):

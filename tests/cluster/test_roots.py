@@ -3,11 +3,16 @@
 
 from __future__ import annotations
 
+import io
 import json
+import os
 import shutil
+import struct
+import tarfile
 
 import pytest
 
+from ssi.common.tools import BIN
 from ssi.testing import wait_until
 from support.clusters import started
 from support.marks import slowly
@@ -18,6 +23,7 @@ from support.tree import find_tool
 pytestmark = pytest.mark.timeout(900)
 
 SUITES = "bookworm", "forky"
+LONG = [pytest.param(name, marks=pytest.mark.long) for name in ("bookworm", "centos7")]
 LACKS = {
     "bookworm": {"python3"}, "forky": {"python3"},
     "layered": {"login", "bash", "python3", "hooks"},
@@ -42,9 +48,7 @@ SCRIPT = """\
 """
 
 
-@pytest.fixture(
-    scope="module", params=["bookworm", "layered", "centos7", *slowly("forky", "musl", "centos6")]
-)
+@pytest.fixture(scope="module", params=["layered", *LONG, *slowly("forky", "musl", "centos6")])
 def kind(request):
     if request.param.startswith("centos") and not shutil.which("micromamba"):
         pytest.skip("micromamba fetches CentOS's C library from conda-forge: install it")
@@ -173,3 +177,25 @@ def test_a_unit_and_an_init_script_outlive_their_node(duo):
     other = 3 - first
     duo.crash(first)
     wait_until(lambda: find_nodes(other) == [f"node{other}"] * 2, "the other node runs both")
+
+
+def test_a_root_without_any_program_boots_and_keeps_owners_and_attributes(builder):
+    entries = (1, 6, -1), (2, 4, 1234), (4, 4, -1), (16, 4, -1), (32, 4, -1)
+    acl = b"\2\0\0\0" + b"".join(struct.pack("<HHi", *one) for one in entries)
+    headers = {
+        "named": {"SCHILY.acl.access": "user::rw-,user:ann:r--,group::r--,mask::r--,other::r--"},
+        "raw": {"SCHILY.xattr.system.posix_acl_access": os.fsdecode(acl)},
+        "etc/passwd": {"SCHILY.xattr.user.a": "b", "SCHILY.xattr.security.selinux": "label"},
+    }
+    account = b"ann:x:1234:1::/:/bin/sh"
+    with tarfile.open(builder.person.home / "bare.tar", "w") as tar:
+        for name, table in headers.items():
+            info = tarfile.TarInfo(name)
+            info.uid, info.size, info.pax_headers = 70000, len(account), table
+            tar.addfile(info, io.BytesIO(account))
+    builder("build", "root", "--from", "bare.tar", "-o", "bare.img", "--size", "256M")
+    script = f"import os; print([os.getxattr(f, a) for f in {[*headers]} for a in os.listxattr(f)])"
+    with started(builder, 1, "-r", "bare.img") as cluster:
+        found = cluster.node(1).run(f"{BIN}/python3", "-c", script, cwd="/").stdout
+        assert found == f"{[acl, acl, b'b']}\n"
+        assert sh(cluster, 1, "stat -c %u /raw; id -un; id -u ann") == "70000\nroot\n1234\n"

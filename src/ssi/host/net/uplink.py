@@ -165,7 +165,9 @@ async def _start(
 ) -> asyncio.subprocess.Process:
     passt = shutil.which("passt")
     if not passt:
-        raise NoUplink("no uplink: passt is not installed", hint="apt-get install passt")
+        raise NoUplink(
+            "no uplink: passt is not installed", hint="apt-get install passt, or dnf install passt"
+        )
     theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, PASST_BUFFER_BYTES)
     argv = passt_argv(passt, uplink, theirs.fileno(), ports)
     return await asyncio.create_subprocess_exec(

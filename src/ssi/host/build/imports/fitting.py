@@ -18,6 +18,7 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.common.tools import IMAGE_VARIABLES, PATH
 from ssi.host.build.imports import layers
+from ssi.host.build.imports.attributes import keep_attributes
 from ssi.host.build.imports.checks import Room, check_system
 from ssi.host.build.imports.sources import OF_KERNEL, Spool, opened, read_directory
 from ssi.host.build.imports.tree import File, Tree
@@ -47,12 +48,12 @@ USED = (
 )
 """Directories that a node needs, besides those with our own files."""
 
+KNOWN_PASSWORD = "usr/lib/ssi/known-password"
+"""An empty file has prepare-root unlock the account of root."""
+
 HIDDEN = 4
 """A layer whose files a later layer may hide can be so many times as large as the root."""
 
-_KEPT_HEADERS = re.compile(
-    r"SCHILY\.(acl\.(access|default)|xattr\.(security\.capability|system\.posix_acl_.*|user\..*))"
-)
 _OF_SESSION = {"HOME", "HOSTNAME", "LOGNAME", "PWD", "TERM", "USER"}
 
 
@@ -128,6 +129,8 @@ def _fit(tree: Tree, variables: Iterable[str], ours: list[tarfile.TarInfo], spoo
             tree.remove(one.name)
     for name in "etc/passwd", "etc/group":
         tree.anchor(name)
+    if not tree.find(KNOWN_PASSWORD):
+        tree.add(File(tarfile.TarInfo(KNOWN_PASSWORD)))
     for name, text in texts.items():
         if data := text.encode(errors="replace"):
             info = tarfile.TarInfo(name)
@@ -142,9 +145,7 @@ def _list_headers(tree: Tree) -> list[tuple[tarfile.TarInfo, File]]:
     for name, file in tree.walk():
         info = copy.copy(file.info)
         info.name, info.uname, info.gname = name, "", ""
-        info.pax_headers = {
-            key: value for key, value in info.pax_headers.items() if _KEPT_HEADERS.fullmatch(key)
-        }
+        info.pax_headers = keep_attributes(info, tree)
         if names.setdefault(file, name) != name and not info.issym():
             info.type, info.linkname, info.pax_headers = tarfile.LNKTYPE, names[file], {}
         info.type, info.size = (tarfile.REGTYPE, info.size) if info.isreg() else (info.type, 0)

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The extended attributes and ACLs that a root keeps, as the installer's tar takes them."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import struct
+import tarfile
+
+from ssi.common.errors import BuildError
+from ssi.host.build.imports.sources import XATTR, read_start
+from ssi.host.build.imports.tree import Tree
+
+_KEPT = f"{XATTR}security.capability", f"{XATTR}user."
+_TAGS = {1: "user:", 2: "user:{}", 4: "group:", 8: "group:{}", 16: "mask:", 32: "other:"}
+_NAMED = re.compile(r"\b(user|group):([^:,\n]+):([-rwx]+)(?::(\d+))?")
+
+
+def _decode_acl(value: str) -> str:
+    """Return the text for the kernel's form of an ACL."""
+    return "\n".join(
+        f"{_TAGS[tag].format(number)}:"
+        + "".join(letter if rights & 4 >> bit else "-" for bit, letter in enumerate("rwx"))
+        for tag, rights, number in struct.iter_unpack("<HHI", os.fsencode(value)[4:])
+    )
+
+
+def _number_entry(tree: Tree, entry: re.Match[str]) -> str:
+    """The installer knows no account of the root."""
+    kind, name = entry[1], entry[4] or entry[2]
+    if not name.isdecimal():
+        file = tree.find("etc/passwd" if kind == "user" else "etc/group")
+        text = os.fsdecode(read_start(file, 1 << 24)) if file else ""
+        name = dict(re.findall(r"(?m)^([^:\n]+):[^:]*:(\d+)", text))[name]
+    return f"{kind}:{name}:{entry[3]}"
+
+
+def keep_attributes(info: tarfile.TarInfo, tree: Tree) -> dict[str, str]:
+    """Return the pax headers for a file of `tree`; raises BuildError."""
+    kept = {key: value for key, value in info.pax_headers.items() if key.startswith(_KEPT)}
+    for kind in "access", "default":
+        key = f"SCHILY.acl.{kind}"
+        try:
+            if raw := info.pax_headers.get(f"{XATTR}system.posix_acl_{kind}"):
+                kept[key] = _decode_acl(raw)
+            elif text := info.pax_headers.get(key):
+                kept[key] = _NAMED.sub(functools.partial(_number_entry, tree), text)
+        except (KeyError, struct.error) as error:
+            raise BuildError(
+                f"the ACL of {info.name!r:.200} is damaged, or names an unknown account: {error}",
+                hint="tar stores ACLs by numbers with --xattrs --xattrs-include='*'",
+            ) from error
+    return kept
