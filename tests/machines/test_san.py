@@ -71,7 +71,7 @@ def wire(machines, port):
 def machines(tmp_path_factory):
     directory = tmp_path_factory.mktemp("rack")
     with (
-        rack(directory, *make_disk("san"), bmc="redfish", root_mib=1200) as three,
+        rack(directory, *make_disk("san"), bmc="redfish", root_mib=1400) as three,
         target(unpack_tgt(directory), three[0].disks[-1]) as port,
     ):
         wire(three, port)

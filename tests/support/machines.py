@@ -183,7 +183,7 @@ class Machine:
 
 
 @contextlib.contextmanager
-def rack(directory, debian, key, *, shared=True, bmc="ipmi", root_mib=850):
+def rack(directory, debian, key, *, shared=True, bmc="ipmi", root_mib=1050):
     """Yield two machines with Debian, and one without a system."""
     with contextlib.ExitStack() as stack:
         hub, machines = stack.enter_context(contextlib.closing(Hub())), []

@@ -31,11 +31,17 @@ def _list_parts() -> list[str]:
     return [f"./{part}" for part in PARTS if os.path.ismount(f"/{part}")]
 
 
-def check_space(disk: Path) -> None:
-    """Raise SsiError if this system does not fit on `disk`."""
-    argv = ["du", "-sxmc", ".", *_list_parts()]  # du fails when a file vanishes, and still counts
+def _measure(unit: str) -> int:
+    argv = ["du", "-sxc", unit, ".", *_list_parts()]  # du fails when a file vanishes, and counts on
     output = subprocess.run(argv, cwd="/", capture_output=True, text=True, check=False).stdout
-    needed_mib = int(output.split()[-2]) + 2 * JOURNAL_MIB
+    return int(output.split()[-2])
+
+
+def check_space(disk: Path) -> None:
+    """Raise SsiError if this system and our own files do not fit on `disk`."""
+    ours_mib = (SHIPPED / "software.tar").stat().st_size >> 20
+    inodes_mib = _measure("--inodes") >> 8  # GFS2 takes a block for each
+    needed_mib = _measure("-m") + inodes_mib + ours_mib + 2 * JOURNAL_MIB
     size_mib = int(call("blockdev", "--getsize64", str(disk))) >> 20
     if needed_mib > size_mib:
         raise SsiError(f"{disk} has {size_mib} MiB, and a copy of this system needs {needed_mib}")
