@@ -103,7 +103,7 @@ def test_both_machines_are_installed(machines):
     create = f"ssi-create --interconnect eth1 --disk {DISK} --token 8000 --watchdog 45"
     assert "does not log in to the target" in alpha.try_run(create).err
     alpha.run(f"{LOGIN}\nfallocate -l 600M /large")
-    assert "has 1200 MiB, and a copy of this system needs" in alpha.try_run(create).err
+    assert "has 1400 MiB, and a copy of this system needs" in alpha.try_run(create).err
     alpha.run("rm /large")
     alpha.install(f"{create} --bmc {alpha.bmc_url}")
     prepare(beta)
