@@ -27,7 +27,7 @@ from ssi.host.disk import is_root_image
 OF_ONE_MACHINE = (
     "systemd-*", "networking", "NetworkManager", "ModemManager", "wpa_supplicant", "dhcpcd",
     "nftables", "grub-common", "e2scrub_reap", "console-setup*", "mdadm*", "corosync", "dlm", "sbd",
-    "ipmievd", "openipmi", "open-iscsi", "iscsid", "multipath*", "watchdog", "network", "firewalld",
+    "ipmievd", "openipmi", "open-iscsi", "iscsid", "multipath*", "watchdog", "network",
 )  # fmt: skip
 """Services that would disturb the ramdisk's devices and daemons."""
 
