@@ -104,9 +104,11 @@ def test_a_project_names_an_image_and_has_a_volume(container):
             'volumes = [".:/project"]' >ssi.toml
         ssi start >&2; ssi exec 1 -- cp /srv/note /project; ssi stop >&2; cat note
         ssi cp 1:/srv/note again; cat again
-        ssi start --fresh 2>&1; ssi stop; ssi clean --kept
+        ssi start --fresh 2>&1; ssi stop
+        sed -i s/image.tar/gone.tar/ ssi.toml; ssi start 2>&1; ssi stop; ssi clean --kept
     """)
     assert said.startswith("prepared\nprepared\n")
+    assert "--fresh" not in said, "a kept root outlives its archive"
     assert not [word for word in ("preparing", "install the root", "renewed") if word in said]
 
 

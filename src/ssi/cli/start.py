@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import argparse
-import contextlib
 import dataclasses
 import os
 from pathlib import Path
@@ -202,11 +201,12 @@ def _prepare(
         with reporting() as report:
             ensure(VIRTIOFSD, report)
     file, digest = (str(project.file), project.digest) if project else ("", "")
-    if project and project.root:
-        with contextlib.suppress(UsageError):  # a kept root outlives its archive
-            digest += f" {describe_origin(project.root)} {project.size_mib}"
+    # A kept root outlives its archive, and `--fresh` could not replace that root.
+    is_gone = bool(project and project.root and not project.root.exists())
+    if project and project.root and not is_gone:
+        digest += f" {describe_origin(project.root)} {project.size_mib}"
     if last and not request.fresh:
-        if project and digest != last.preparation:
+        if project and digest != last.preparation and not is_gone:
             talk(f"{NAME} has another root, other packages or another set-up than the kept root; "
                  "`--fresh` would replace that root")  # fmt: skip
         file, digest = last.project, last.preparation
