@@ -13,6 +13,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+from ssi.host.syscalls import memfd_create
+
 _libc = ctypes.CDLL(None, use_errno=True)
 
 PR_SET_SECCOMP = 22
@@ -56,7 +58,7 @@ def try_ptrace() -> str | None:
 def try_executable_memory() -> str | None:
     """Return why a memfd, which holds a node's memory, may not be mapped executable, or None."""
     try:
-        with os.fdopen(os.memfd_create("probe"), "r+b") as file:
+        with os.fdopen(memfd_create("probe"), "r+b") as file:
             file.truncate(mmap.PAGESIZE)
             protection = mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC
             mmap.mmap(file.fileno(), mmap.PAGESIZE, prot=protection).close()

@@ -6,6 +6,8 @@ from __future__ import annotations
 import asyncio
 import os
 
+from ssi.host.syscalls import pidfd_open
+
 
 class Owner:
     """Ends the cluster when a process has ended."""
@@ -14,7 +16,7 @@ class Owner:
         """A `pid` of 0 means no owner."""
         self.pid = pid
         self._finished = finished
-        self._fd = os.pidfd_open(pid) if pid else None
+        self._fd = pidfd_open(pid) if pid else None
         self.is_abandoned = False
         if self._fd is not None:
             asyncio.get_running_loop().add_reader(self._fd, self.abandon)

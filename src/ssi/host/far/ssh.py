@@ -19,6 +19,7 @@ from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
 from ssi.host.far.messages import GREETING, PIECE_BYTES
 from ssi.host.paths import TOP
+from ssi.host.syscalls import MFD_CLOEXEC, SYS_MEMFD_CREATE
 from ssi.host.uml.process import send_kill
 
 LOGIN_S = 60
@@ -36,11 +37,16 @@ SOURCES = (
 )  # fmt: skip
 
 # One line without an exclamation mark, for any login shell and any Python.
+# An old python3 gives way to a newer python3.N. The ctypes call is that of ssi.host.syscalls.
 LOADER = (
-    "import os, sys; "
-    'sys.version_info >= (3, 11) or sys.exit("ssi needs Python 3.11 or later"); '
+    "import ctypes, os, shutil, sys; "
+    'newer = filter(None, (shutil.which("python3.%d" % minor) for minor in range(11, 30))); '
     'os.uname()[::4] == ("Linux", "x86_64") or sys.exit("ssi needs Linux on x86_64"); '
-    'fd = os.memfd_create("ssi"); os.write(fd, sys.stdin.buffer.read(int(sys.argv.pop(1)))); '
+    'words = open("/proc/self/cmdline", "rb").read().split(bytes(1))[1:-1]; '
+    "sys.version_info >= (3, 11) or [os.execv(one, [one] + words) for one in newer] "
+    'or sys.exit("ssi needs Python 3.11 or later"); '
+    f'fd = ctypes.CDLL(None).syscall({SYS_MEMFD_CREATE}, b"ssi", {MFD_CLOEXEC}); '
+    "os.write(fd, sys.stdin.buffer.read(int(sys.argv.pop(1)))); "
     'sys.path.insert(0, "/proc/self/fd/%d" % fd); from ssi.host.far.main import main; main()'
 )
 

@@ -21,6 +21,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.nodes import FEW
+from ssi.host.syscalls import memfd_create
 from ssi.host.uml.activity import read_activity
 from ssi.host.uml.process import group_members
 
@@ -53,7 +54,7 @@ class Cpus:
         self._nodes: dict[int, int] = {}
         """Node numbers by process group."""
         self._servers: dict[int, tuple[int, ...]] = {}
-        self.turns = os.memfd_create("turns")
+        self.turns = memfd_create("turns")
         """The file in which the kernels queue for their turns."""
         weakref.finalize(self, os.close, self.turns)
         os.ftruncate(self.turns, TURNS_BYTES)

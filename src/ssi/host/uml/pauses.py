@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Collection
 
 from ssi.common.errors import TimedOut
+from ssi.host.syscalls import memfd_create
 from ssi.host.uml.process import read_proc
 
 STOP_S = 10.0
@@ -31,7 +32,7 @@ class Pauses:
     """Stops and continues kernels, and keeps the clock that they read."""
 
     def __init__(self) -> None:
-        self.file = os.memfd_create("pauses")
+        self.file = memfd_create("pauses")
         weakref.finalize(self, os.close, self.file)
         os.ftruncate(self.file, 8)
         self._shared = memoryview(mmap.mmap(self.file, 8)).cast("q")

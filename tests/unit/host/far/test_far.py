@@ -57,3 +57,17 @@ def test_the_agent_needs_nothing_but_python():
     done = subprocess.run(argv, input=sources, capture_output=True, check=True, timeout=60)
     assert done.stdout.startswith(GREETING)
     assert not done.stderr
+
+
+def test_an_old_python_gives_way_to_a_newer_one(tmp_path):
+    (tmp_path / "python3.12").symlink_to(os.path.realpath(sys.executable))
+    # Only the first Python is old; both lack what conda's lacks.
+    old = f"import os, sys\nif sys.executable == {sys.executable!r}: sys.version_info = (3, 9)\n"
+    old += "vars(os).pop('memfd_create', None)\n"
+    sources = ssh.pack_sources()
+    argv = [sys.executable, "-ISc", old + ssh.LOADER, str(len(sources))]
+    options = {"input": sources, "capture_output": True, "timeout": 60}
+    done = subprocess.run(argv, env={"PATH": str(tmp_path)}, check=True, **options)
+    assert done.stdout.startswith(GREETING)
+    done = subprocess.run(argv, env={"PATH": "/none"}, check=False, **options)
+    assert b"needs Python 3.11" in done.stderr
