@@ -20,10 +20,12 @@ from pathlib import Path
 
 import zstandard
 
+from ssi.cli.build import building
 from ssi.cli.completion import render_script
 from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.build.digest import digest_file, list_files
+from ssi.host.build.kernel import add_types
 from ssi.host.build.options import Report
 from ssi.host.build.plan import ensure
 from ssi.host.build.virtiofsd import VIRTIOFSD
@@ -105,6 +107,8 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
         shutil.copy(path, shipped)
         write(shipped / f"{path.name}.digest", digest_file(path))
     if symbols and built.kernel:
+        with building() as report:
+            add_types(built.kernel, report)
         path = name_symbols(built.kernel)
         (shipped / f"{path.name}.zst").write_bytes(zstandard.compress(path.read_bytes(), 9))
     subprocess.run(["strip", "-o", shipped / "switch", native.program("switch")], check=True)

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from ssi.host.build import cpio, native
-from ssi.host.build.source import PATCHES
+from ssi.host.build.patches import PATCHES
 from support.clusters import Cluster, Images, Ssi, started
 from support.power import crash_after
 

@@ -239,7 +239,7 @@ def test_ssids_tasks_show_where_they_wait(cluster):
 
 def test_gdb_stops_in_the_kernel_while_the_cluster_waits(unharmed):
     ssi = unharmed.ssi
-    argv = "env", "TERM=dumb", "ssi", "gdb", "2"
+    argv = "env", "TERM=dumb", "ssi", "gdb", "--lines", "2"
     with contextlib.closing(Terminal(ssi.person, *argv)) as gdb:
         gdb.expect(r"\(gdb\) ")
         job = unharmed.node(2).spawn("hostname", "node2")
@@ -247,8 +247,6 @@ def test_gdb_stops_in_the_kernel_while_the_cluster_waits(unharmed):
         gdb.expect(r"hit Breakpoint 1[^#]*kernel/sys.c:\d+")
         gdb.type("backtrace\r")
         gdb.expect("fork_handler")
-        gdb.type("p cpu_tasks[0]->comm\r")
-        gdb.expect('= "')
         assert ssi.try_("exec", "-t3", "1", "true").status == 124
         assert "ssi gdb" in ssi.try_("stop").err
         gdb.type("continue\r")

@@ -95,3 +95,19 @@ def test_packages_are_listed_once_and_have_a_reason() -> None:
 def test_list_of_packages_refuses_an_unknown_need() -> None:
     with pytest.raises(ValueError, match="whim"):
         parse_packages("cowsay | cowsay | whim | to say moo\n")
+
+
+def test_the_host_calls_nothing_that_condas_python_lacks() -> None:
+    missing = re.compile(r"\b(os\.(memfd_create|pidfd_open|copy_file_range)|signal\.pidfd_)")
+    files = (
+        path
+        for name in ("host", "cli", "common", "testing", "web")
+        for path in list_files(TOP / "src/ssi" / name)
+    )
+    assert not [path for path in files if missing.search(read(path))]
+
+
+def test_the_images_sources_have_no_link() -> None:
+    """pip makes a copy of a link, and the images would then be stale."""
+    paths = (path for name in ("src", "image", "native") for path in (TOP / name).rglob("*"))
+    assert not [path for path in paths if path.is_symlink()]

@@ -9,11 +9,12 @@ import sys
 from pathlib import Path
 
 from ssi.host.build import kconfig
-from ssi.host.build.apt import find_mirror, read_acquire_options, unpack_deb
+from ssi.host.build.apt import unpack_deb
 from ssi.host.build.artifacts import build
 from ssi.host.build.digest import digest_files, list_files
 from ssi.host.build.dkms import dkms_artifact
 from ssi.host.build.machinekernel import machine_kernel_artifact
+from ssi.host.build.mirrors import find_mirror, read_acquire_options
 from ssi.host.build.options import BuildOptions, Report
 from ssi.host.build.plan import Artifact, ensure, remove
 from ssi.host.packages import Need, read_packages

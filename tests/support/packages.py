@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from ssi.host.build.apt import read_acquire_options
+from ssi.host.proxies import read_proxies
 from ssi.testing import SsiError
 from support.clusters import Cluster
 
@@ -17,8 +17,10 @@ def install_packages(cluster: Cluster, *names: str, node: int = 1) -> None:
 
     If the package source is unreachable, CI fails, and a person's test is skipped.
     """
+    if names and cluster.try_run(node, "dpkg", "--status", *names).status == 0:
+        return
     # For the tests that call apt themselves.
-    settings = "\n".join(read_acquire_options()) + "\n"
+    settings = read_proxies().environment["SSI_APT_SETTINGS"]
     cluster.node(node).run("tee", "/etc/apt/apt.conf.d/99test", input=settings)
     try:
         cluster.install(*names, node=cluster.node(node))

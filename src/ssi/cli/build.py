@@ -21,6 +21,7 @@ from ssi.host.build.dkms import dkms_artifact
 from ssi.host.build.machinekernel import headers_of, machine_kernel_artifact
 from ssi.host.build.options import SUITE, BuildOptions, Report
 from ssi.host.build.plan import ensure, explain_stale
+from ssi.host.build.remembered import MACHINE, recall_source, remember_source
 from ssi.host.cluster.spec import list_kept
 from ssi.host.config import parse_root_size
 from ssi.host.disk import is_root_image
@@ -35,8 +36,11 @@ SHOWN = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("what", nargs="?", choices=tuple(MADE), default="all",
                         help="the images to build (default all)")  # fmt: skip
-    parser.add_argument("--source", type=Path, metavar="PATH",
-                        help="kernel sources: a tarball or a tree, not Debian's")  # fmt: skip
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--source", type=Path, metavar="PATH",
+                        help="kernel sources from now on: a tarball or a tree")  # fmt: skip
+    source.add_argument("--default-source", action="store_true",
+                        help="forget --source, and use Debian's sources again")  # fmt: skip
     parser.add_argument("--machine", action="store_true",
                         help="the kernel of real machines, as Debian packages")  # fmt: skip
     parser.add_argument("--dkms", action="store_true",
@@ -83,10 +87,16 @@ def _build_for_machines(args: argparse.Namespace) -> list[BuildStatus]:
     if args.what != "kernel" or args.machine == args.dkms:
         raise UsageError("say `ssi build kernel --machine` or `ssi build kernel --dkms`")
     choice = _read_option("--config", args.config), _read_option("--lsmod", args.lsmod)
-    artifact = dkms_artifact() if args.dkms else machine_kernel_artifact(args.source, *choice)
+    if args.dkms:
+        artifact = dkms_artifact()
+    else:
+        source = args.source or (None if args.default_source else recall_source(MACHINE))
+        artifact = machine_kernel_artifact(source, *choice)
     if not args.status:
         with building() as report:
             ensure(artifact, report, force=args.force)
+        if args.machine and (args.source or args.default_source):
+            remember_source(MACHINE, args.source)
     stale = explain_stale(artifact) or ""
     return [
         BuildStatus(path.stem, str(path), stale, path.stat().st_size if path.exists() else 0)
@@ -111,7 +121,7 @@ def _build_images(args: argparse.Namespace) -> list[BuildStatus]:
     options = BuildOptions(
         args.source, SUITE if args.suite is None else args.suite,
         tuple(args.include.replace(",", " ").split()), args.recipe, args.force, args.origin,
-        parse_root_size(args.size, "--size"),
+        parse_root_size(args.size, "--size"), args.default_source,
     )  # fmt: skip
     if not args.status:
         with building() as report:

@@ -11,12 +11,12 @@ import argparse
 import os
 from pathlib import Path
 
-from ssi.cli.progress import reporting
+from ssi.cli.build import building
 from ssi.cli.request import cluster_option, require_node
 from ssi.common import wire
 from ssi.common.errors import SsiError
 from ssi.common.nodes import parse_node
-from ssi.host.build.kernel import fetch_sources
+from ssi.host.build.kernel import add_types, fetch_sources, lacks_types
 from ssi.host.cluster.client import ask
 from ssi.host.cluster.direct import connect
 from ssi.host.cluster.requests import Status, Steer
@@ -33,6 +33,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     cluster_option(parser)
     parser.add_argument("--sources", action="store_true",
                         help="download the sources of a package's kernel")  # fmt: skip
+    parser.add_argument("--lines", action="store_true",
+                        help="start at once, if need be without types and variables")  # fmt: skip
     parser.add_argument("node", metavar="NODE", type=parse_node)
     parser.add_argument("words", metavar="-- OPTION", nargs=argparse.REMAINDER)
 
@@ -55,9 +57,14 @@ def run(args: argparse.Namespace) -> int:
     pid, kernel = _find_kernel(place, args.node)
     if try_command("gdb", "-nx", "-batch", "-ex", "python pass"):
         raise SsiError("gdb is missing, or lacks Python", hint="apt-get install gdb")
+    if lacks_types(kernel) and not args.lines:
+        with building() as report:
+            report.note("compiling the kernel's types and variables, once; --lines does without")
+            add_types(kernel, report)
+        pid, kernel = _find_kernel(place, args.node)  # minutes have passed
     argv = ["gdb", "-q", "-e", str(kernel), "-s", str(symbols_of(kernel)), "-x", str(SCRIPT)]
     if args.sources:
-        with reporting() as report:
+        with building() as report:
             argv += ["-d", str(fetch_sources(report))]
     argv += ["-ex", f"attach {pid}", *args.words[args.words[:1] == ["--"] :]]
     with connect(place.control) as control:

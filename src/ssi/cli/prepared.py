@@ -22,6 +22,7 @@ from ssi.host.config import ROOT_MIB
 from ssi.host.disk import copy_disk, is_root_image
 from ssi.host.paths import cache_dir
 from ssi.host.project import Project
+from ssi.host.proxies import PROLOGUE, read_proxies
 from ssi.testing import Cluster
 
 KEPT, IN_USE_S = 5, 3600
@@ -45,6 +46,9 @@ def _build(project: Project, request: StartRequest, target: Path) -> None:
     ]
     options += ["--guarded"] * spec.guarded
     memory, volumes = max(MEMORY_MIB, spec.memory_mib), project.options["volume"]
+    proxies = read_proxies()
+    if proxies.note:
+        talk(proxies.note)
     with Cluster(1, memory=memory, data=0, volumes=volumes, options=options) as cluster:
         if project.packages:
             talk(f"preparing the root: installing {', '.join(project.packages)}")
@@ -52,7 +56,14 @@ def _build(project: Project, request: StartRequest, target: Path) -> None:
         if script := project.setup:
             talk("preparing the root: running the set-up script")
             script = script if script.startswith("#!") else f"#!/bin/sh -e\n{script}"
-            cluster.node(1).run("sh", "-ec", SETUP, input=os.fsencode(script), timeout=None)
+            cluster.node(1).run(
+                "sh",
+                "-ec",
+                PROLOGUE + SETUP,
+                input=os.fsencode(script),
+                env=proxies.environment,
+                timeout=None,
+            )
         cluster.node(1).run("sh", "-c", SHRINK)
         cluster.command("stop", str(cluster.number))
         copy_disk(cluster.directory / "root.img", target, private=True)

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import time
 from collections.abc import Iterator
 
@@ -37,12 +38,17 @@ class Lines(Report):
     """Progress as lines, each with the time since the start: for logs and CI."""
 
     def __init__(self) -> None:
+        self._name = ""
         self._start = self._step_start = self._last = time.monotonic()
 
     def note(self, text: str) -> None:
         talk.print(f"[{time.monotonic() - self._start:6.1f} s] {text}", markup=False)
 
+    def beside(self) -> Report:
+        return copy.copy(self)
+
     def step(self, name: str) -> None:
+        self._name = name
         self._step_start = self._last = time.monotonic()
         self.note(name)
 
@@ -53,7 +59,7 @@ class Lines(Report):
             return
         self._last = now
         left = (now - self._step_start) / done * max(0, total - done)
-        self.note(f"  {done} of {total}, {render_time(left)} left")
+        self.note(f"  {self._name}: {done} of {total}, {render_time(left)} left")
 
 
 class Bars(Report):
@@ -63,12 +69,15 @@ class Bars(Report):
         self._bars = bars
         self._task: TaskID | None = None
 
+    def beside(self) -> Report:
+        return Bars(self._bars)
+
     def finish(self) -> None:
         """Fill the last bar."""
         if self._task is not None:
-            done = max(1.0, self._bars.tasks[-1].completed)
-            self._bars.update(self._task, total=done, completed=done)
+            self._bars.update(self._task, total=1, completed=1)
             self._bars.stop_task(self._task)
+            self._task = None
 
     def step(self, name: str) -> None:
         self.finish()

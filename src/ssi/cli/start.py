@@ -131,7 +131,8 @@ def _build_images(*, needs_root: bool) -> None:
     from ssi.cli.build import building  # noqa: PLC0415 - later starts need not load rich
 
     stale = {status.name for status in list_status(BuildOptions()) if status.stale}
-    time = "twenty minutes" if "kernel" in stale and not SHIPPED.exists() else "a minute"
+    is_supplied = SHIPPED.exists() or os.environ.get("SSI_IMAGES")
+    time = "ten minutes" if "kernel" in stale and not is_supplied else "a minute"
     talk(f"The first start of this version makes the images, which takes about {time}.")
     with building() as report:
         build_named([*OWN, *["root"] * with_debian], BuildOptions(), report)

@@ -16,7 +16,7 @@ from pathlib import Path
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
 from ssi.host import probes
-from ssi.host.build.apt import find_mirror
+from ssi.host.build.mirrors import find_mirror
 from ssi.host.build.userland import name_user
 from ssi.host.capacity import read_available_mib
 from ssi.host.packages import Need, Package, read_packages, render_commands

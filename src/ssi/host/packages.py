@@ -16,7 +16,7 @@ LIST = Path(__file__).with_name("packages.txt")
 
 FOR_SOURCES = frozenset({
     "python3-venv", "gcc", "libc6-dev", "make", "flex", "bison", "bc", "patch", "xz-utils",
-    "ccache", "musl-tools",
+    "musl-tools",
 })  # fmt: skip
 """A copy of ssi that brings its built files along needs none of these packages."""
 

@@ -27,13 +27,10 @@ from ssi.testing.waiting import wait_until
 DATA = "1G"
 _OF_NODE = frozenset({"pause", "resume", "skew", "disk"})
 
-# The host's proxies may have a password, which must not reach the root's disk. Some packages need
-# a directory that the root leaves out.
+# Some packages need a directory that the root leaves out.
 _INSTALL = """
 command -v apt-get >/dev/null || { echo "this root has no apt: use a set-up script" >&2; exit 1; }
-export DEBIAN_FRONTEND=noninteractive APT_CONFIG=$(mktemp -p /dev)
-trap 'rm $APT_CONFIG' EXIT
-cat >$APT_CONFIG
+export DEBIAN_FRONTEND=noninteractive
 mkdir -p /usr/share/man/man1
 apt-get -qq update
 apt-get -qq --no-install-recommends -o Dpkg::Options::=--force-confold install -- "$@"
@@ -184,14 +181,15 @@ class Cluster:
 
     def install(self, *packages: str, node: Node | None = None) -> None:
         """Install Debian's packages for all nodes. The packages of ssi.toml are cached instead."""
-        from ssi.host.build.apt import read_acquire_options  # noqa: PLC0415 - as above
+        from ssi.host.proxies import PROLOGUE, read_proxies  # noqa: PLC0415 - as above
 
-        proxies = "".join(f"{line}\n" for line in read_acquire_options())
-        argv = "sh", "-ec", _INSTALL, "install", *packages
+        proxies = read_proxies()
+        argv = "sh", "-ec", PROLOGUE + _INSTALL, "install", *packages
         node = node or self.node(min(self.status()))
-        done = node.run(*argv, input=proxies, env={"SSI_PROC": ""}, timeout=None, check=False)
+        environment = {**proxies.environment, "SSI_PROC": ""}
+        done = node.run(*argv, env=environment, timeout=None, check=False)
         if done.returncode:
-            tail = render_tail(done.stdout, done.stderr)
+            tail = render_tail(done.stdout, done.stderr + proxies.note)
             raise SsiError(f"{', '.join(packages)} cannot be installed:{tail}")
 
     def snapshot(self, name: str) -> None:

@@ -3,27 +3,24 @@
 
 from __future__ import annotations
 
-import contextlib
-import email
-import itertools
-import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host.build.command import Command, find_tool, require_tools, run
+from ssi.host.build.command import Command, require_tools, run
+from ssi.host.build.digest import sum_file
+from ssi.host.build.mirrors import Mirror, find_archive, parse_stanza
 from ssi.host.build.options import Report
 from ssi.host.build.plan import staged
+from ssi.host.build.series import read_series
 
-ETC, LISTS = Path("/etc/apt"), Path("/var/lib/apt/lists")
+HELPER = "/usr/lib/apt/apt-helper"
 
-SUITES = frozenset({
-    "oldstable", "stable", "testing", "unstable", "sid", "experimental",
-    "bullseye", "bookworm", "trixie", "forky", "duke",
-})  # fmt: skip
-"""Names by which a line of sources is known to be Debian's."""
+PATIENT = ("-oAcquire::Retries=3",)
+IMPATIENT = ("-oAcquire::Retries=0", "-oAcquire::http::Timeout=5", "-oAcquire::https::Timeout=5")
+"""For the archive, which many networks do not reach."""
 
 OPTIONS = """\
 # Made by ssi; read after the host's own configuration, of which proxies and logins stay in force.
@@ -41,176 +38,13 @@ APT::Sandbox::User "root";
 APT::Architecture "{architecture}";
 Acquire::Languages "none";
 Acquire::Retries "3";
+APT::Get::List-Cleanup "false";
 #clear APT::Architectures;
 APT::Architectures:: "{architecture}";
 #clear APT::Update::Pre-Invoke;
 #clear APT::Update::Post-Invoke;
 #clear APT::Update::Post-Invoke-Success;
 """
-
-
-class Source(Value):
-    """One entry of the host's lists of package sources."""
-
-    uris: tuple[str, ...]
-    suites: tuple[str, ...]
-    components: tuple[str, ...]
-    options: tuple[tuple[str, str], ...] = ()
-    key: str = ""
-    """A key that is written out in the entry itself."""
-
-
-class Mirror(Value):
-    """A source of Debian's packages, with the key that verifies their signatures."""
-
-    uri: str
-    options: tuple[tuple[str, str], ...] = ()
-    key: str = ""
-
-    @property
-    def is_local(self) -> bool:
-        """Whether the mirror is on this machine, where no node finds it."""
-        return bool(re.match(r"file:|copy:|\w+://(localhost\b|127\.|\[::1])", self.uri))
-
-    def line(self, suite: str, key_file: Path | None = None) -> str:
-        """Return the line of a sources.list for `suite`."""
-        options = dict(self.options)
-        if self.key and key_file:
-            options["signed-by"] = os.fspath(key_file)
-        words = " ".join(f"{name}={value}" for name, value in options.items())
-        return f"deb {f'[{words}] ' if words else ''}{self.uri} {suite} main"
-
-
-KEPT_OPTIONS = ("signed-by", "trusted", "allow-insecure", "check-valid-until")
-
-
-def _keep_options(options: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
-    return tuple((name, options[name]) for name in KEPT_OPTIONS if options.get(name))
-
-
-def parse_list(text: str) -> list[Source]:
-    """Return the entries of `text`, in the one-line format of sources.list."""
-    pattern = re.compile(r"deb\s+(?:\[([^\]]*)\]\s*)?(\S+)\s+(\S+)\s*(.*)")
-    sources = []
-    for line in text.splitlines():
-        if not (matched := pattern.fullmatch(line.partition("#")[0].strip())):
-            continue
-        words = (word.partition("=") for word in (matched[1] or "").split())
-        options = {name.lower(): value for name, _, value in words}
-        sources.append(
-            Source((matched[2],), (matched[3],), tuple(matched[4].split()), _keep_options(options))
-        )
-    return sources
-
-
-def _parse_stanza(text: str) -> dict[str, str]:
-    """Return the fields of `text`, whose format is that of a mail's head."""
-    fields = email.message_from_string(text.strip("\n")).items()
-    return {name.lower(): re.sub(r"\n[ \t]", "\n", value).strip() for name, value in fields}
-
-
-def _unfold_key(text: str) -> str:
-    """Return a key that stands in a field: its empty lines are written as a dot there."""
-    return "\n".join("" if line.strip() == "." else line for line in text.strip().splitlines())
-
-
-def parse_deb822(text: str) -> list[Source]:
-    """Return the entries of `text`, in the format of `.sources` files."""
-    uncommented = "\n".join(line for line in text.splitlines() if not line.startswith("#"))
-    sources = []
-    for stanza in re.split(r"\n[ \t]*\n", uncommented):
-        fields = _parse_stanza(stanza)
-        enabled = fields.get("enabled", "yes").lower() not in {"no", "false", "0", "off", "disable"}
-        if not enabled or "deb" not in fields.get("types", "").split():
-            continue
-        is_inline = "BEGIN PGP" in fields.get("signed-by", "")
-        key = _unfold_key(fields.pop("signed-by")) if is_inline else ""
-        uris, suites, components = (
-            tuple(fields.get(name, "").split()) for name in ("uris", "suites", "components")
-        )
-        sources.append(Source(uris, suites, components, _keep_options(fields), key))
-    return sources
-
-
-def read_sources(etc: Path = ETC) -> list[Source]:
-    """Return all entries of the host's lists, in apt's order."""
-    sources: list[Source] = []
-    parts = sorted((etc / "sources.list.d").glob("*"))
-    for path in (etc / "sources.list", *parts):
-        try:
-            text = path.read_text(errors="replace")
-        except OSError:
-            continue
-        if path.suffix == ".list":
-            sources += parse_list(text)
-        elif path.suffix == ".sources":
-            sources += parse_deb822(text)
-    return sources
-
-
-def _is_debian(suite: str) -> bool:
-    return re.split("[-/]", suite)[0] in SUITES and not suite.endswith("security")
-
-
-def _rank_origin(source: Source) -> int:
-    """Return 0 if apt's last Release file says Debian, 2 if it names a vendor, 1 without one."""
-    for uri, suite in itertools.product(source.uris, source.suites):
-        place = re.sub(r"^[^:]*:(//)?([^/]*@)?", "", uri).rstrip("/").replace("_", "%5f")
-        for name in "InRelease", "Release":
-            with contextlib.suppress(OSError):
-                text = (LISTS / f"{place}/dists/{suite}/{name}".replace("/", "_")).read_bytes()
-                return 0 if b"Origin: Debian" in text.splitlines() else 2
-    return 1
-
-
-def _follow_list(uri: str) -> str:
-    """Return the first mirror of a list in a file, which a root would lack; else return `uri`."""
-    if uri.startswith("mirror+file:"):
-        with contextlib.suppress(OSError):
-            if first := re.search(r"(?m)^[^#\s]+", Path(uri.partition(":")[2]).read_text()):
-                return first[0]
-    return uri
-
-
-def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
-    """Return the mirror of Debian itself among `sources`; the URI `given` overrides them."""
-    if given:
-        return Mirror(given)
-    for source in sorted(sources, key=_rank_origin):  # many vendors call their suite "stable"
-        if "main" not in source.components or not any(map(_is_debian, source.suites)):
-            continue
-        for uri in source.uris:
-            if not uri.startswith("cdrom:"):
-                return Mirror(_follow_list(uri), source.options, source.key)
-    raise BuildError(
-        "no Debian mirror among this machine's package sources",
-        hint="name a mirror: SSI_MIRROR=http://HOST/debian ssi build …"
-        " (its keys: apt-get install debian-archive-keyring)",
-    )
-
-
-def find_mirror() -> Mirror:
-    """Return the mirror this machine uses; SSI_MIRROR in the environment names another."""
-    return choose_mirror(read_sources(), os.environ.get("SSI_MIRROR", ""))
-
-
-def find_security() -> Mirror | None:
-    """Return where this machine gets Debian's security updates, None if from nowhere."""
-    for source in read_sources():
-        for suite in source.suites:
-            name, _, rest = suite.partition("-")
-            if name in SUITES and rest == "security" and "main" in source.components:
-                return Mirror(_follow_list(source.uris[0]), source.options, source.key)
-    return None
-
-
-def read_acquire_options() -> list[str]:
-    """Return the host's proxies and https settings as lines of an apt.conf."""
-    if not find_tool("apt-config"):
-        return []
-    lines = run(Command(["apt-config", "dump"])).splitlines()
-    wanted = re.compile(r'Acquire::(https?|ftp)::\S*(Proxy|CA|Verify|Ssl|Timeout)\S* ".+";', re.I)
-    return [line for line in lines if wanted.match(line)]
 
 
 class Package(Value):
@@ -222,74 +56,149 @@ class Package(Value):
     sha256: str
 
 
-class Apt:
-    """An apt of our own in a directory of the cache."""
+def explain_failure(error: BuildError) -> str:
+    """Return the first error among apt's words, without the URL, which may have a password."""
+    found = re.search(r"(?m)^\s*E: (?:Failed to fetch \S+\s+)?(.*)", str(error))
+    return " ".join((found[1] if found else str(error)).split())
 
-    def __init__(self, directory: Path, mirror: Mirror) -> None:
+
+def download_file(uri: str, sha256: str, target: Path, options: Sequence[str]) -> None:
+    """Download a known file with the host's proxies and logins; no Release file is needed."""
+    require_tools("apt-get")
+    with staged(target) as partial:
+        # For `file:`, apt would only make a link.
+        words = "download-file", re.sub("^file:", "copy:", uri), partial, f"SHA256:{sha256}"
+        try:
+            run(Command([HELPER, "-qq", "-oAPT::Sandbox::User=root", *options, *words]))
+        finally:
+            Path(f"{partial}.FAILED").unlink(missing_ok=True)
+
+
+class Apt:
+    """An apt of our own in a directory of the cache. Its last lists serve without a network."""
+
+    def __init__(self, directory: Path, mirror: Mirror, security: Mirror | None = None) -> None:
         require_tools("apt-get", "apt-cache")
         self._directory = directory
         self._mirror = mirror
+        self._security = security
         self._conf = directory / "apt.conf"
+        self.sources = directory / "sources.list"
+        """The sources whose lists are complete."""
+        self.lists = directory / "lists"
+        self.archives = directory / "cache/archives"
 
-    def _update(self, suites: Sequence[str]) -> None:
+    def _configure(self) -> None:
         for name in ("lists/partial", "cache/archives/partial", "state", "log"):
             (self._directory / name).mkdir(parents=True, exist_ok=True)
         (self._directory / "status").touch()
-        key_file = self._directory / "mirror.asc"
-        key_file.write_text(self._mirror.key)
         architecture = run(Command(["dpkg", "--print-architecture"])).strip()
-        options = OPTIONS.format(directory=self._directory, architecture=architecture)
-        self._conf.write_text(options)
-        lines = [self._mirror.line(suite, key_file) for suite in suites]
-        (self._directory / "sources.list").write_text("\n".join(lines) + "\n")
-        self._run("apt-get", "-o", "APT::Update::Error-Mode=any", "update")
+        self._conf.write_text(OPTIONS.format(directory=self._directory, architecture=architecture))
 
     def _run(self, program: str, *words: str, cwd: Path | None = None) -> str:
         return run(Command([program, "-q", "-c", self._conf, *words], cwd=cwd))
 
-    def update(self, suites: Sequence[str], report: Report) -> None:
-        """Fetch the lists of `suites`; skip suites that the mirror lacks."""
+    def _render_line(self, mirror: Mirror, suite: str, kind: str) -> str:
+        key_file = self._directory / f"{suite}.asc"
+        key_file.write_text(mirror.key)
+        return kind + mirror.line(suite, key_file).removeprefix("deb")
+
+    def _fetch_lists(self, line: str, options: Sequence[str], report: Report) -> None:
+        trial = self._directory / "trial.list"
+        trial.write_text(f"{line}\n")
+        words = [f"-oDir::Etc::sourcelist={trial}", "-oAPT::Update::Error-Mode=any", *options]
+        words += ["-opkgCacheFile::Generate=false", "update"]
         try:
-            self._update(suites)
+            self._run("apt-get", *words)
         except BuildError as error:
-            there = [suite for suite in suites if self._has(suite)]
-            if not there:
-                raise BuildError(
-                    f"the mirror {self._mirror.uri} has none of {', '.join(suites)}:\n{error}",
-                    hint="see that this machine's own `apt-get update` works",
-                ) from error
-            report.note(f"the mirror has no {', '.join(set(suites) - set(there))}")
-            self._update(there)
+            if "is expired" not in str(error):
+                raise
+            self._run("apt-get", "-oAcquire::Check-Valid-Until=false", *words)
+            suite = line.split()[-2]
+            report.note(f"warning: the Release file of {suite} has expired; updates may be missing")
 
-    def _has(self, suite: str) -> bool:
-        try:
-            self._update([suite])
-        except BuildError:
-            return False
-        return True
+    def update(self, suites: Sequence[str], report: Report, kind: str = "deb") -> None:
+        """Fetch the lists of `suites`. The first suite is needed; the others may be missing."""
+        self._configure()
+        lines: list[str] = []
+        for suite in suites:
+            mirror = self._security if suite.endswith("-security") else self._mirror
+            if mirror is None:
+                continue
+            line = self._render_line(mirror, suite, kind)
+            try:
+                self._fetch_lists(line, PATIENT, report)
+            except BuildError as error:
+                if not lines:
+                    self._do_without_mirror(suite, kind, error, report)
+                    return
+                report.note(f"warning: {suite} is left out: {explain_failure(error)}")
+            else:
+                lines.append(line)
+        self.sources.write_text("".join(f"{line}\n" for line in lines))
 
-    def names(self, prefix: str) -> list[str]:
-        """Return the names of packages that begin with `prefix`."""
-        return self._run("apt-cache", "pkgnames", prefix).split()
+    def _do_without_mirror(self, suite: str, kind: str, error: BuildError, report: Report) -> None:
+        reason = f"the mirror does not give {suite}: {explain_failure(error)}"
+        if self.sources.exists() and any(self.lists.glob(f"*_{suite}_*Release")):
+            report.note(f"{reason}; using the cache's packages")
+            return
+        if archive := find_archive(read_series().tested[0].snapshot):
+            line = self._render_line(archive, suite, kind)
+            try:
+                self._fetch_lists(line, IMPATIENT, report)
+            except BuildError as other:
+                report.note(f"the archive does not give {suite}: {explain_failure(other)}")
+            else:
+                report.note(f"{reason}; using the archive")
+                self.sources.write_text(f"{line}\n")
+                return
+        is_unsigned = "NO_PUBKEY" in str(error) or "Missing key" in str(error)
+        raise BuildError(
+            f"the mirror {self._mirror.uri} does not give {suite}:\n{error}",
+            hint="apt-get install debian-archive-keyring"
+            if is_unsigned
+            else "see that this machine's own `apt-get update` works, or set SSI_MIRROR",
+        ) from error
+
+    def _show(self, *words: str) -> list[Package]:
+        stanzas = map(parse_stanza, self._run("apt-cache", "show", *words).split("\n\n"))
+        return [
+            Package(fields["package"], fields["version"], int(fields["size"]), fields["sha256"])
+            for fields in stanzas
+            if "package" in fields
+        ]
+
+    def search(self, prefix: str) -> list[Package]:
+        """Return all versions of the packages whose names begin with `prefix`."""
+        lines = self._run("apt-cache", "pkgnames", prefix).splitlines()
+        names = [line for line in lines if line.startswith(prefix)]  # not apt's warnings
+        return self._show(*names) if names else []
 
     def newest(self, name: str) -> Package:
         """Return the newest version of the package `name`."""
-        fields = _parse_stanza(self._run("apt-cache", "--no-all-versions", "show", name))
-        return Package(name, fields["version"], int(fields["size"]), fields["sha256"])
+        return self._show("--no-all-versions", name)[0]
 
     def download(self, package: Package, directory: Path) -> Path:
         """Return the file of `package` in `directory`; download the file if missing."""
         version = package.version.replace(":", "%3a")
         wanted = directory / f"{package.name}_{version}.deb"
-        if wanted.exists():
+        if wanted.exists() and sum_file(wanted) == package.sha256:
             return wanted
         # apt resumes a partial download in the same directory.
         fetching = directory / "fetching"
         fetching.mkdir(parents=True, exist_ok=True)
         self._run("apt-get", "download", f"{package.name}={package.version}", cwd=fetching)
-        [found] = fetching.glob(f"{package.name}_*.deb")
-        found.rename(wanted)
-        return wanted
+        [found] = fetching.glob(f"{package.name}_{version}_*.deb")
+        return found.rename(wanted)
+
+    def remove_outdated(self) -> None:
+        """Remove those packages from `archives` that no list names any more."""
+        self._run("apt-get", "autoclean")
+
+    def download_source(self, name: str, version: str, directory: Path) -> None:
+        """Put the files of a source package into `directory`, after an update of `deb-src`."""
+        words = "--download-only", "--only-source", f"{name}={version}"
+        self._run("apt-get", "source", *words, cwd=directory)
 
 
 def unpack_deb(deb: Path, target: Path) -> None:

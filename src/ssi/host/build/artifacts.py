@@ -8,13 +8,16 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError, SsiError
 from ssi.common.wire import Value
-from ssi.host.build.apt import find_mirror
 from ssi.host.build.base import RAMDISK, ramdisk_artifact, tools_artifact
+from ssi.host.build.command import Beside
 from ssi.host.build.kernel import kernel_artifact
+from ssi.host.build.mirrors import find_mirror
 from ssi.host.build.options import SUITE, BuildOptions, Report
 from ssi.host.build.plan import Artifact, ensure, explain_stale, export, read_record
+from ssi.host.build.remembered import VIRTUAL, recall_source, remember_source
 from ssi.host.build.root import ORIGIN, root_artifact, software_artifact
 from ssi.host.build.shipped import PACKAGE, is_unpacked, prefer_shipped
+from ssi.host.build.supplied import take_supplied
 from ssi.host.build.userland import find_mode, userland_artifact
 from ssi.host.packages import require_packages
 from ssi.host.paths import IS_PACKAGE, SHIPPED, cache_dir
@@ -66,11 +69,12 @@ def find_artifacts() -> Artifacts:
 
 def _plan(options: BuildOptions, forced: Collection[str] = ()) -> dict[str, Artifact]:
     base, userland = userland_artifact(BuildOptions()), userland_artifact(options)
+    source = options.source or (None if options.default_source else recall_source(VIRTUAL))
     plan = {
-        "kernel": kernel_artifact(options), "userland": userland, "ramdisk": ramdisk_artifact(base),
+        "kernel": kernel_artifact(source), "userland": userland, "ramdisk": ramdisk_artifact(base),
         "software": software_artifact(options, tools_artifact(base)),
     }  # fmt: skip
-    for name, is_users in zip(OWN, (options.source, None, options.recipe), strict=True):
+    for name, is_users in zip(OWN, (source, None, options.recipe), strict=True):
         if not is_users:
             plan[name] = prefer_shipped(plan[name], force=name in forced)
     plan["root"] = root_artifact(
@@ -88,7 +92,7 @@ def is_current() -> bool:
         return False
     if SHIPPED.exists():
         return is_unpacked(built.software)
-    return not explain_stale(_plan(BuildOptions())["software"])
+    return not explain_stale(_plan(BuildOptions(default_source=True))["software"])
 
 
 def is_imported(root: Path) -> bool:
@@ -101,7 +105,7 @@ def has_shipped() -> bool:
     """Return whether a package's files spare this copy of ssi the compiler."""
     if SHIPPED.exists():
         return True
-    plan = _plan(BuildOptions())
+    plan = _plan(BuildOptions(default_source=True))
     return all(PACKAGE in plan[name].inputs for name in OWN)
 
 
@@ -131,20 +135,46 @@ def _check_host(wanted: Iterable[Artifact], options: BuildOptions) -> None:
         ) from error
 
 
+def list_own() -> list[Artifact]:
+    """Return the artifacts OWN, as `ssi build all` makes them."""
+    plan = _plan(BuildOptions())
+    return [plan[name] for name in OWN]
+
+
+def _ensure_all(
+    artifacts: Iterable[Artifact], forced: Collection[Artifact], report: Report
+) -> None:
+    for artifact in artifacts:
+        ensure(artifact, report, force=artifact in forced)
+    report.finish()
+
+
 def build_named(
     names: Collection[str], options: BuildOptions, report: Report, output: Path | None = None
 ) -> None:
     """Build the stale ones of these artifacts, with their dependencies; a root as `output`."""
-    plan = _plan(options, names if options.force else ())
+    forced_names = names if options.force else ()
+    plan = _plan(options, forced_names)
+    needed = [name for name in OWN if name in names or "root" in names]
+    if take_supplied([plan[name] for name in needed if name not in forced_names], report):
+        plan = _plan(options, forced_names)
     wanted = [plan[name] for name in names if name in plan]
     _check_host(wanted, options)
-    for artifact in wanted:
-        is_root = artifact is plan["root"]
-        if output and is_root:
-            export(artifact, output, report)
-        else:
-            # Not every change of a directory or a pipe shows in its status.
-            ensure(artifact, report, force=options.force or (is_root and bool(options.origin)))
+    forced = wanted if options.force else []
+    others = [
+        plan[name] for name in ("userland", *OWN[1:]) if name in plan and name in {*names, *needed}
+    ]
+    # The kernel's download, configuration and link leave CPUs idle.
+    with Beside(lambda: _ensure_all(others, forced, report.beside())):
+        if "kernel" in needed:
+            _ensure_all([plan["kernel"]], forced, report)
+            if options.source or options.default_source:
+                remember_source(VIRTUAL, options.source)
+    if output:
+        export(plan["root"], output, report)
+    elif "root" in names:
+        # Not every change of a directory or a pipe shows in its status.
+        ensure(plan["root"], report, force=options.force or bool(options.origin))
 
 
 def build(what: str, options: BuildOptions, report: Report, output: Path | None = None) -> None:

@@ -9,6 +9,7 @@ import os
 import shutil
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -78,6 +79,52 @@ class Command(Value):
     log: Path | None = None
 
 
+class Beside(threading.Thread):
+    """Runs `work` during a block. An error of the block, or Ctrl-C, ends the work's tools."""
+
+    def __init__(self, work: Callable[[], None]) -> None:
+        super().__init__()
+        self._work = work
+        self._error: BaseException | None = None
+        self._ended = threading.Event()  # Ctrl-C in join() would make the thread look ended
+        self.is_cancelled = False
+        self.tool: subprocess.Popen[str] | None = None
+
+    def run(self) -> None:
+        try:
+            self._work()
+        except BaseException as error:
+            self._error = error
+        finally:
+            self._ended.set()
+
+    def __enter__(self) -> None:
+        self.start()
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        try:
+            if kind is None:
+                self._ended.wait()
+        finally:
+            self.is_cancelled = True
+            if self.tool and self.tool.returncode is None:
+                _end(self.tool)
+            self.join()
+        if kind is None and self._error:
+            raise self._error
+
+
+def _note_start(process: subprocess.Popen[str]) -> None:
+    if isinstance(thread := threading.current_thread(), Beside):
+        thread.tool = process
+        _check_cancelled()
+
+
+def _check_cancelled() -> None:
+    if isinstance(thread := threading.current_thread(), Beside) and thread.is_cancelled:
+        raise KeyboardInterrupt
+
+
 def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
     """Run `command`, passing each line of output to `hear`; return the whole output.
 
@@ -96,6 +143,7 @@ def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
         )  # fmt: skip
         assert process.stdout
         try:
+            _note_start(process)
             for line in process.stdout:
                 lines.append(line)
                 log.write(line)
@@ -106,6 +154,7 @@ def run(command: Command, hear: Callable[[str], None] = lambda _: None) -> str:
             if process.returncode is None or group_members(process.pid):
                 _end(process)
             process.stdout.close()
+    _check_cancelled()  # the status of a tool that another thread has ended means nothing
     if process.returncode:
         raise _failure(Path(argv[0]).name, process.returncode, lines, command.log)
     return "".join(lines)

@@ -156,6 +156,8 @@ LINKS = {
     # Each path leads through a directory of the tool's package: without the tool, the link dangles.
     "usr/local/bin/gdb": "../../share/gdb/syscalls/../../../lib/ssi/attach",
     "usr/local/bin/strace": "../../share/doc/strace/../../../lib/ssi/attach",
+    # Not a link in git: pip would make a copy, which has another digest.
+    "usr/local/bin/umount": "mount",
     "usr/bin/fast": Path(ONNODE).name,
     "usr/lib/ssi/place": os.path.relpath(ONNODE, "usr/lib/ssi"),
     **{name: os.path.relpath(COMMAND, Path(name).parent) for name in COMMAND_NAMES},

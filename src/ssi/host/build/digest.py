@@ -15,6 +15,12 @@ def digest_text(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()
 
 
+def sum_file(path: Path) -> str:
+    """Return the checksum that sha256sum prints for `path`."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
 def digest_file(path: Path) -> str:
     """Return the digest of the contents and executable bit of `path`, or of a link's goal."""
     if path.is_symlink():

@@ -6,11 +6,14 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from ssi.host.build.apt import Apt
 from ssi.host.build.command import Command, run
 from ssi.host.build.digest import digest_files
-from ssi.host.build.options import BuildOptions, Report
+from ssi.host.build.mirrors import find_mirror
+from ssi.host.build.options import SUITE, Report
+from ssi.host.build.patches import apply_patch, read_patches
 from ssi.host.build.plan import Artifact, remove
-from ssi.host.build.source import FUZZ, Series, fetch_tarball, read_patches
+from ssi.host.build.source import unpack_source
 from ssi.host.paths import IMAGE, TOP
 
 SERIES = "6.12"
@@ -48,13 +51,10 @@ def _list_fixes() -> list[Path]:
     return [*fixes, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
 
 
-def _unpack(tarball: Path, sources: Path) -> None:
-    sources.mkdir(parents=True)
-    members = [f"*/fs/{module}" for module in MODULES]
-    tar = ["tar", "--strip-components=1", "--no-same-owner", "--wildcards"]
-    run(Command([*tar, "-xf", tarball, *members], cwd=sources))
+def _unpack(deb: Path, version: str, sources: Path) -> None:
+    unpack_source(deb, sources, *(f"*/fs/{module}" for module in MODULES))
     for fix in _list_fixes():
-        run(Command(["patch", "-p1", f"--fuzz={FUZZ}", "--batch", "-i", fix], cwd=sources))
+        apply_patch(fix, sources, version)
     if "bool locked" not in (sources / "fs/dlm/config.h").read_text():  # a newer parameter
         lock = sources / "fs/dlm/lock.c"
         lock.write_text(lock.read_text().replace("(nodeid, &seq, false)", "(nodeid, &seq)"))
@@ -69,12 +69,16 @@ def _unpack(tarball: Path, sources: Path) -> None:
 
 
 def _build(work: Path, report: Report) -> Path:
-    tarball = fetch_tarball(Series((0,), (SERIES,), (BuildOptions().suite,)), work, report)
-    version = tarball.parents[2].name.removeprefix(f"linux-source-{SERIES}-").partition("-")[0]
+    # The newest version, not a tested one: the modules must fit the machines' current kernel.
+    report.step(f"download linux-source-{SERIES}")
+    apt = Apt(work / "apt", find_mirror())
+    apt.update([SUITE], report)
+    package = apt.newest(f"linux-source-{SERIES}")
+    deb, version = apt.download(package, work), package.version.partition("-")[0]
     words = {"name": NAME, "version": version, "series": SERIES}
     report.step(f"patch the modules of Linux {version}")
     remove(tree := work / "package")
-    _unpack(tarball, sources := tree / f"usr/src/{NAME}-{version}")
+    _unpack(deb, version, sources := tree / f"usr/src/{NAME}-{version}")
     (sources / "dkms.conf").write_text(CONF.format(**words))
     (tree / "DEBIAN").mkdir()
     (tree / "DEBIAN/control").write_text(CONTROL.format(**words))

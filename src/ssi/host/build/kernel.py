@@ -3,53 +3,82 @@
 
 from __future__ import annotations
 
+import filecmp
+import functools
 import os
 import re
 import shutil
 from pathlib import Path
 
+from ssi.common.errors import BuildError
 from ssi.host.build import kconfig
 from ssi.host.build.command import Command, find_tool, require_tools, run
 from ssi.host.build.digest import digest_files
-from ssi.host.build.options import BuildOptions, Report
-from ssi.host.build.plan import Artifact, locked
-from ssi.host.build.source import prepare_tree, read_kernel_version, source_inputs
+from ssi.host.build.options import Report
+from ssi.host.build.patches import read_kernel_version
+from ssi.host.build.plan import Artifact, explain_disk, locked, make_work_dir, remove
+from ssi.host.build.remembered import VIRTUAL, recall_source
+from ssi.host.build.source import HEADERS_IN_TREE, source_inputs, use_sources
 from ssi.host.disk import copy_disk
 from ssi.host.paths import TOP, cache_dir
-from ssi.host.uml.backtrace import name_symbols
+from ssi.host.uml.backtrace import name_lines, name_symbols
 
 TOOLS = ("make", "gcc", "ld", "ar", "strip", "flex", "bison", "bc", "perl", "patch")
 
 FILE = "kernel/linux"
 
 OBJECTS = 1200
-"""The number of objects in a whole build, until a build has counted them."""
+"""About the number of objects in a whole build."""
 
 TIMESTAMP = "Thu Jan  1 00:00:00 UTC 1970"
-"""For the kernel's banner: builds of the same sources are identical, and ccache hits."""
+"""For the kernel's banner: builds of the same sources are identical."""
 
 NOT_KERNEL = frozenset({"scripts", "tools", "Documentation"})
 """Directories whose objects are for the build itself."""
 
-STEP = re.compile(r"  (CC|AS) +\S+\.o")
+STEP = re.compile(r"  (CC|AS) +(\[M] +)?\S+\.o")
+
+LINES, TYPES = "-g1", "-g2"
+"""The debug information for a backtrace, and that for gdb. Both give the same code."""
 
 
-def make_command(tree: Path, *words: str, arch: str = "um") -> Command:
+def make_command(tree: Path, *words: str, arch: str = "um", debug: str = "") -> Command:
     """Return the command that makes a target of the kernel's tree."""
-    compilers = []
-    if find_tool("ccache"):
-        compilers = ["CC=ccache gcc", "HOSTCC=ccache gcc"]
-    jobs = f"-j{os.cpu_count() or 1}"
+    jobs = f"-j{len(os.sched_getaffinity(0))}"
     return Command(
-        ["make", f"ARCH={arch}", jobs, *compilers, *words], cwd=tree,
+        ["make", f"ARCH={arch}", jobs, f"CC={tree / HEADERS_IN_TREE}/cc", *words], cwd=tree,
         env={
             "KBUILD_BUILD_TIMESTAMP": TIMESTAMP, "KBUILD_BUILD_USER": "ssi",
             "KBUILD_BUILD_HOST": "ssi", "KBUILD_BUILD_VERSION": "1", "LOCALVERSION": "",
-            # Options for the kernel's build come from here alone.
-            "MAKEFLAGS": "", "KCFLAGS": "", "CROSS_COMPILE": "", "KBUILD_OUTPUT": "",
+            # Options for the kernel's build come from here alone. Our cc looks for -pipe.
+            "MAKEFLAGS": "", "KCFLAGS": f"{debug} -pipe", "CROSS_COMPILE": "",
+            "KBUILD_OUTPUT": "",
         },
         log=tree / f"ssi-{words[-1]}.log",
     )  # fmt: skip
+
+
+def _drop_precompiled(tree: Path) -> None:
+    """Each build makes its own precompiled headers, so none is ever stale."""
+    made = tree / HEADERS_IN_TREE / "made"
+    made.mkdir(exist_ok=True)
+    for path in (*made.glob("*.done"), *made.glob("*.gch")):
+        path.unlink()
+
+
+def compile_tree(tree: Path, make: Command, total: int, report: Report) -> None:
+    """Run `make`, which compiles about `total` objects."""
+    done = 0
+
+    def on_line(line: str) -> None:
+        nonlocal done
+        if STEP.match(line):
+            done += 1
+            report.progress(done, max(total, done + 1))
+
+    _drop_precompiled(tree)
+    run(make, on_line)
+    _drop_precompiled(tree)
 
 
 def _configure(tree: Path) -> None:
@@ -66,20 +95,15 @@ def _configure(tree: Path) -> None:
         os.utime(config, ns=(times.st_atime_ns, times.st_mtime_ns))
 
 
-def _compile(tree: Path, work: Path, report: Report) -> None:
-    counted = work / "objects"
-    total = int(counted.read_text()) if counted.exists() else OBJECTS
-    missing = max(1, total - _count_objects(tree))
-    done = 0
-
-    def on_line(line: str) -> None:
-        nonlocal done
-        if STEP.match(line):
-            done += 1
-            report.progress(done, max(missing, done))
-
-    run(make_command(tree, "linux"), on_line)
-    counted.write_text(str(max(1, _count_objects(tree))))
+def _make_linux(debug: str, report: Report, tree: Path) -> Path:
+    """Return the unstripped kernel."""
+    report.step("configure the kernel")
+    _configure(tree)
+    report.step(f"compile Linux {read_kernel_version(tree)}")
+    # Only make knows how many objects of a complete build are stale: at most all.
+    total = OBJECTS if (tree / "linux").exists() else OBJECTS - _count_objects(tree)
+    compile_tree(tree, make_command(tree, "linux", debug=debug), total, report)
+    return tree / "linux"
 
 
 def _count_objects(tree: Path) -> int:
@@ -98,38 +122,62 @@ def _strip(linux: Path, target: Path) -> Path:
     return target
 
 
-def _keep_symbols(linux: Path, target: Path) -> None:
+def _keep_lines(linux: Path, kernel: Path) -> None:
     """Keep the unstripped kernel apart: far hosts get a copy of the small one."""
-    target.parent.mkdir(parents=True, exist_ok=True)
-    copy_disk(linux, target)
+    lines = name_lines(kernel)
+    if not (lines.exists() and filecmp.cmp(linux, lines, shallow=False)):
+        remove(name_symbols(kernel))
+        lines.parent.mkdir(parents=True, exist_ok=True)
+        copy_disk(linux, lines)
+
+
+def _read_code(linux: Path, work: Path) -> bytes:
+    run(Command(["objcopy", "-Obinary", "--only-section=.text", linux, work / "text"]))
+    return (work / "text").read_bytes()
+
+
+def lacks_types(kernel: Path) -> bool:
+    """Return whether `kernel` is of our build, which has given it only lines."""
+    return name_lines(kernel).exists() and not name_symbols(kernel).exists()
+
+
+def add_types(kernel: Path, report: Report) -> None:
+    """Compile `kernel` again with all debug information, unless that is there."""
+    with explain_disk(cache_dir()), locked(FILE, report):
+        if not lacks_types(kernel):
+            return
+        require_tools(*TOOLS)
+        work, make = make_work_dir("kernel/types"), functools.partial(_make_linux, TYPES, report)
+        linux = use_sources(work, recall_source(VIRTUAL), report, make)
+        if _read_code(linux, work) != _read_code(kernel, work):
+            raise BuildError(
+                "the sources or the compiler have changed since this kernel was built",
+                hint="run `ssi build kernel` and boot the node again, or use `ssi gdb --lines`",
+            )
+        copy_disk(linux, name_symbols(kernel))
 
 
 def fetch_sources(report: Report) -> Path:
     """Return the patched sources without a build, for the debugger of a package's kernel."""
-    work = cache_dir() / "sources"
-    with locked("sources", report):
-        work.mkdir(parents=True, exist_ok=True)
-        return prepare_tree(work, None, report)
+    with explain_disk(cache_dir()), locked(FILE, report):
+        work = make_work_dir("kernel/types")
+        return use_sources(work, recall_source(VIRTUAL), report, lambda tree: tree)
 
 
-def kernel_artifact(options: BuildOptions) -> Artifact:
-    """Return the kernel's artifact for `options`."""
+def kernel_artifact(source: Path | None) -> Artifact:
+    """Return the artifact of the kernel from `source`, or from Debian's sources."""
 
     def build(work: Path, report: Report) -> Path:
         require_tools(*TOOLS)
-        tree = prepare_tree(work, options.source, report)
-        report.step("configure the kernel")
-        _configure(tree)
-        report.step(f"compile Linux {read_kernel_version(tree)}")
-        _compile(tree, work, report)
-        _keep_symbols(tree / "linux", name_symbols(cache_dir() / "images" / FILE))
-        return _strip(tree / "linux", work / "linux")
+        linux = use_sources(work, source, report, functools.partial(_make_linux, LINES, report))
+        _keep_lines(linux, cache_dir() / "images" / FILE)
+        return _strip(linux, work / "linux")
 
     own = Path(__file__).parent
     inputs = {
         **digest_files(kconfig.list_fragments(), TOP),
-        **source_inputs(options.source),
-        **digest_files([own / "kernel.py", own / "kconfig.py", own / "source.py"], TOP),
+        **source_inputs(source),
+        **digest_files([own / "kernel.py", own / "kconfig.py", own / "patches.py"], TOP),
         "compiler": _read_compiler(),
     }
     return Artifact("kernel", FILE, inputs, build)

@@ -6,21 +6,16 @@ from __future__ import annotations
 import lzma
 from pathlib import Path
 
-from ssi.common.textfile import read_text
 from ssi.host.build import kconfig
-from ssi.host.build.apt import Apt, find_mirror, unpack_deb
+from ssi.host.build.apt import unpack_deb
 from ssi.host.build.command import require_tools, run
 from ssi.host.build.digest import digest_files, digest_text
-from ssi.host.build.kernel import STEP, TOOLS, make_command
+from ssi.host.build.kernel import TOOLS, compile_tree, make_command
 from ssi.host.build.options import Report
+from ssi.host.build.patches import read_kernel_version
 from ssi.host.build.plan import Artifact, remove
-from ssi.host.build.source import (
-    SERIES,
-    Series,
-    prepare_tree,
-    read_kernel_version,
-    source_inputs,
-)
+from ssi.host.build.releases import CONFIG, offer_packages
+from ssi.host.build.source import source_inputs, use_sources
 from ssi.host.paths import TOP
 
 REQUIRED = kconfig.FRAGMENTS / "machine/required.config"
@@ -30,12 +25,9 @@ NODES_MODULES = "wireguard\nvxlan\nsoftdog\n"
 """A machine needs these modules beside the options of a virtual node."""
 
 
-def _fetch_debians(version: str, work: Path, report: Report) -> str:
-    """Return Debian's configuration of a kernel's series."""
-    apt = Apt(work / "apt", find_mirror())
-    apt.update(Series.from_toml(read_text(SERIES)).suites, report)
-    package = apt.newest(f"linux-config-{version.rpartition('.')[0]}")
-    unpack_deb(apt.download(package, work), work / "config")
+def _fetch_debians(work: Path, report: Report) -> str:
+    """Return Debian's configuration."""
+    unpack_deb(next(offer_packages(CONFIG, report)).path, work / "config")
     [packed] = (work / "config").glob("usr/src/*/config.amd64_none_amd64.xz")
     return lzma.decompress(packed.read_bytes()).decode()
 
@@ -59,18 +51,6 @@ def _drop_modules(tree: Path, options: dict[str, str], lsmod: str) -> dict[str, 
     return kconfig.parse_config((tree / ".config").read_text()) | kept
 
 
-def _compile(tree: Path, total: int, report: Report) -> None:
-    done = 0
-
-    def on_line(line: str) -> None:
-        nonlocal done
-        if STEP.match(line.replace("[M]", "")):
-            done += 1
-            report.progress(done, max(total, done + 1))
-
-    run(make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64"), on_line)
-
-
 def machine_kernel_artifact(source: Path | None, config: str = "", lsmod: str = "") -> Artifact:
     """Return the image's package; the headers' package lies beside the image's.
 
@@ -80,10 +60,12 @@ def machine_kernel_artifact(source: Path | None, config: str = "", lsmod: str = 
 
     def build(work: Path, report: Report) -> Path:
         require_tools(*TOOLS, "dpkg-buildpackage", "dh", "rsync", "depmod")
-        tree = prepare_tree(work, source, report)
+        return use_sources(work, source, report, lambda tree: make_packages(tree, work, report))
+
+    def make_packages(tree: Path, work: Path, report: Report) -> Path:
         version = read_kernel_version(tree)
+        base = config or _fetch_debians(work, report)
         report.step("configure the kernel")
-        base = config or _fetch_debians(version, work, report)
         options = _configure(tree, kconfig.parse_config(base))
         if lsmod:
             options = _configure(tree, _drop_modules(tree, options, lsmod))
@@ -91,7 +73,8 @@ def machine_kernel_artifact(source: Path | None, config: str = "", lsmod: str = 
         for old in work.glob("linux-*_amd64.*"):
             remove(old)
         report.step(f"compile Linux {version} for x86_64")
-        _compile(tree, int(enabled * OBJECTS_AN_OPTION), report)
+        make = make_command(tree, "KDEB_COMPRESS=gzip", "bindeb-pkg", arch="x86_64")
+        compile_tree(tree, make, int(enabled * OBJECTS_AN_OPTION), report)
         artifact.path.parent.mkdir(parents=True, exist_ok=True)
         next(work.glob("linux-headers-*.deb")).rename(headers_of(artifact.path))
         return next(work.glob("linux-image-*.deb"))

@@ -23,6 +23,8 @@ class BuildOptions(Value):
     origin: Path | None = None
     """An archive or directory that becomes the root, instead of Debian's packages."""
     size_mib: int = ROOT_MIB
+    default_source: bool = False
+    """Whether Debian's sources replace the remembered ones."""
 
 
 class Report:
@@ -36,3 +38,10 @@ class Report:
 
     def note(self, text: str) -> None:
         """Report a one-line note, such as the reason for a build."""
+
+    def beside(self) -> Report:
+        """Return a report for steps that run at the same time as this report's."""
+        return self
+
+    def finish(self) -> None:
+        """Report that the last step has ended."""

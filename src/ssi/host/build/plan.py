@@ -174,12 +174,18 @@ def ensure(artifact: Artifact, report: Report, *, force: bool = False) -> Path:
     return artifact.path
 
 
-def _build(artifact: Artifact, report: Report) -> Path:
+def make_work_dir(name: str) -> Path:
+    """Return the directory `name` among those in which builds run."""
     if not work_dir().is_relative_to(cache_dir()):
         make_own(work_dir(), "XDG_CACHE_HOME")
+    (work_dir() / name).mkdir(parents=True, exist_ok=True)
+    return work_dir() / name
+
+
+def _build(artifact: Artifact, report: Report) -> Path:
+    if not work_dir().is_relative_to(cache_dir()):
         report.note(f"working in {work_dir()}: make and apt fail in {cache_dir()}")
-    artifact.work.mkdir(parents=True, exist_ok=True)
-    return artifact.build(artifact.work, report)
+    return artifact.build(make_work_dir(artifact.file), report)
 
 
 def export(artifact: Artifact, target: Path, report: Report) -> None:

@@ -11,10 +11,11 @@ import dataclasses
 import shutil
 from pathlib import Path
 
+from ssi.common.errors import BuildError
 from ssi.host.build.options import Report
 from ssi.host.build.plan import Artifact, read_record, remove, staged
 from ssi.host.paths import SHIPPED
-from ssi.host.uml.backtrace import name_symbols
+from ssi.host.uml.backtrace import name_lines, name_symbols
 
 PACKAGE = "the package's file"
 
@@ -30,30 +31,44 @@ def is_unpacked(path: Path) -> bool:
     return record is not None and record[1] == _read_digest(path.name)
 
 
-def prefer_shipped(artifact: Artifact, *, force: bool) -> Artifact:
-    """Return the package's file in place of `artifact`, if this copy or the cache has that file."""
-    sources = {name: digest for name, digest in artifact.inputs.items() if name != "compiler"}
-    source = SHIPPED / artifact.path.name
-    if not SHIPPED.exists():
-        before, _ = read_record(artifact.path) or ({}, "")
-        if (
-            force
-            or not artifact.path.exists()
-            or before != {**sources, PACKAGE: before.get(PACKAGE)}
-        ):
-            return artifact
-        return dataclasses.replace(artifact, inputs=before, needs=())
+def list_sources(artifact: Artifact) -> dict[str, str]:
+    """Return the inputs that are the same wherever `artifact` is built."""
+    return {name: one for name, one in artifact.inputs.items() if name not in {"compiler", PACKAGE}}
+
+
+def decompress(packed: Path, target: Path) -> None:
+    """Write the contents of the zstd file `packed`."""
+    import zstandard  # noqa: PLC0415 - only the first start needs it
+
+    target.parent.mkdir(parents=True, exist_ok=True)
+    with staged(target) as partial, packed.open("rb") as old, partial.open("wb") as new:
+        try:
+            zstandard.ZstdDecompressor().copy_stream(old, new)
+        except zstandard.ZstdError as error:
+            raise BuildError(f"{packed.name} is damaged: {error}") from error
+
+
+def adopt(artifact: Artifact, file: Path, digest: str) -> Artifact:
+    """Return an artifact that is a copy of a finished `file`, with the symbols beside that file."""
 
     def build(work: Path, _: Report) -> Path:
-        symbols = name_symbols(artifact.path)
-        remove(symbols)
-        if (packed := Path(f"{name_symbols(source)}.zst")).exists():
-            import zstandard  # noqa: PLC0415 - only the first start needs it
+        remove(name_lines(artifact.path))
+        remove(name_symbols(artifact.path))
+        if (packed := Path(f"{name_symbols(file)}.zst")).exists():
+            decompress(packed, name_symbols(artifact.path))
+        return Path(shutil.copy(file, work))
 
-            symbols.parent.mkdir(parents=True, exist_ok=True)
-            with staged(symbols) as partial, packed.open("rb") as old, partial.open("wb") as new:
-                zstandard.ZstdDecompressor().copy_stream(old, new)
-        return Path(shutil.copy(source, work))
+    return Artifact(
+        artifact.name, artifact.file, {PACKAGE: digest, **list_sources(artifact)}, build
+    )
 
-    inputs = {PACKAGE: _read_digest(source.name), **sources}
-    return Artifact(artifact.name, artifact.file, inputs, build)
+
+def prefer_shipped(artifact: Artifact, *, force: bool) -> Artifact:
+    """Return the package's file in place of `artifact`, if this copy or the cache has that file."""
+    if SHIPPED.exists():
+        return adopt(artifact, SHIPPED / artifact.path.name, _read_digest(artifact.path.name))
+    before, _ = read_record(artifact.path) or ({}, "")
+    is_adopted = before == {**list_sources(artifact), PACKAGE: before.get(PACKAGE)}
+    if force or not (is_adopted and artifact.path.exists()):
+        return artifact
+    return dataclasses.replace(artifact, inputs=before, needs=())

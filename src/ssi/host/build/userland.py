@@ -15,31 +15,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ssi.common.errors import BuildError, UsageError
-from ssi.host.build.apt import Apt, Mirror, find_mirror, find_security, read_acquire_options
+from ssi.host.build.apt import Apt
 from ssi.host.build.command import Command, require_tools, run
 from ssi.host.build.digest import digest_files, digest_text
-from ssi.host.build.options import BuildOptions, Report
-from ssi.host.build.plan import Artifact, staged
+from ssi.host.build.mirrors import find_mirror, find_security, read_acquire_options
+from ssi.host.build.options import SUITE, BuildOptions, Report
+from ssi.host.build.plan import Artifact, locked, make_work_dir, staged
 from ssi.host.build.recipe import DEFAULT, Recipe, read_recipe
+from ssi.host.build.series import explain_untested
 
 WORD = re.compile(r"[a-z0-9][a-z0-9.+:-]*", re.ASCII)
 
 
-def _sources(recipe: Recipe, suite: str, work: Path) -> list[str]:
-    """Return lines of a sources.list."""
-    mirror = find_mirror()
-    lines = [(mirror, suite)]
-    if suite in recipe.stable:
-        lines.append((mirror, f"{suite}-updates"))
-        if security := find_security():
-            lines.append((security, f"{suite}-security"))
-    return [_source(*line, work) for line in lines]
-
-
-def _source(mirror: Mirror, suite: str, work: Path) -> str:
-    key_file = work / f"{suite}.asc"
-    key_file.write_text(mirror.key)
-    return mirror.line(suite, key_file)
+def _list_suites(recipe: Recipe, suite: str) -> list[str]:
+    return [suite, f"{suite}-updates", f"{suite}-security"] if suite in recipe.stable else [suite]
 
 
 def name_user() -> str:
@@ -80,10 +69,23 @@ def _check_user_namespaces() -> None:
         )
 
 
+def _use_cache(apt: Apt) -> list[str]:
+    """Return the options with which mmdebstrap takes our lists, and keeps its packages with us."""
+    lists, archives = "/var/lib/apt/lists", "/var/cache/apt/archives"
+    return [
+        "--skip=update",
+        "--skip=essential/unlink",
+        f'--setup-hook=mkdir -p "$1"{lists} "$1"{archives}',
+        f"--setup-hook=sync-in {apt.lists} {lists}",
+        f"--setup-hook=sync-in {apt.archives} {archives}",
+        f"--customize-hook=sync-out {archives} {apt.archives}",
+    ]
+
+
 def mmdebstrap_argv(
     recipe: Recipe, suite: str, packages: list[str], mode: str, settings: list[str], target: Path
 ) -> list[str]:
-    """Return the command that makes the userland `target`; sources.list comes on its input."""
+    """Return the command that makes the userland `target`; the lines of sources follow."""
     options = [
         f"--mode={mode}", "--variant=minbase", "--format=tar",
         f"--include={','.join(packages)}",
@@ -99,7 +101,7 @@ def mmdebstrap_argv(
 
 
 PHASES = (
-    "apt-get update", "downloading packages", "extracting archives", "installing essential",
+    "downloading packages", "extracting archives", "installing essential",
     "installing remaining", "running --customize-hook", "cleaning package lists",
     "creating tarball", "success in",
 )  # fmt: skip
@@ -130,19 +132,26 @@ def _bootstrap(
         run(Command([recipe.bootstrap, suite, target, *packages], log=log), hear)
         return
     require_tools("mmdebstrap", "apt-get", "tar")
-    Apt(work / "apt", find_mirror()).update([suite], report)  # names a missing suite plainly
+    apt = Apt(make_work_dir(f"downloads/{suite}"), find_mirror(), find_security())
     if find_mirror().is_local:
         report.note("nodes cannot reach this host's own mirror: name another in their sources.list")
     mode, settings = find_mode(), read_acquire_options()
     try:
-        with _open_directory() as directory:
+        with _open_directory() as directory, locked(f"downloads/{suite}", report):
+            apt.update(_list_suites(recipe, suite), report)
             if recipe.directory == DEFAULT.resolve():
                 Path(shutil.copy(recipe.customize, directory)).chmod(0o755)
                 recipe = dataclasses.replace(recipe, directory=directory)
             argv = mmdebstrap_argv(recipe, suite, packages, mode, settings, target)
-            sources = _sources(recipe, suite, work)
+            argv[1:1] = _use_cache(apt)
+            sources = apt.sources.read_text().splitlines()
             # SOURCE_DATE_EPOCH: two builds from the same packages are the same, files' times too.
             run(Command([*argv, *sources], log=log, env={"SOURCE_DATE_EPOCH": "0"}), hear)
+            apt.remove_outdated()
+            for deb in apt.archives.glob("*.deb"):
+                name, version, _ = deb.name.split("_")
+                if suite == SUITE and (warning := explain_untested(name, version)):
+                    report.note(warning)
     except BuildError as error:
         raise BuildError(
             f"the userland of {suite} could not be made: {error}", hint=error.hint

@@ -7,9 +7,11 @@ import shutil
 import tarfile
 from pathlib import Path
 
-from ssi.host.build.apt import Apt, find_mirror, unpack_deb
+from ssi.host.build.apt import Apt, unpack_deb
+from ssi.host.build.mirrors import find_mirror
 from ssi.host.build.options import SUITE, Report
 from ssi.host.build.plan import Artifact, remove
+from ssi.host.build.series import explain_untested
 from ssi.host.paths import SHIPPED
 
 ARCHIVE = SHIPPED / "virtiofsd.tar"
@@ -29,7 +31,8 @@ def _download(work: Path, files: Path, report: Report) -> None:
         for name in LIBRARIES.get(package, "").split():
             shutil.copy(tree / "usr/lib/x86_64-linux-gnu" / name, files)
     shutil.copy(tree / "usr/libexec/virtiofsd", files)
-    remove(work / "apt")
+    if warning := explain_untested("virtiofsd", apt.newest("virtiofsd").version):
+        report.note(warning)
 
 
 def _build(work: Path, report: Report) -> Path:

@@ -21,10 +21,14 @@ def name_symbols(kernel: Path) -> Path:
     return kernel.with_name(f"{kernel.name}.debug")
 
 
+def name_lines(kernel: Path) -> Path:
+    """Return where our build keeps a kernel's functions and lines, without types and variables."""
+    return kernel.with_name(f"{kernel.name}.lines")
+
+
 def symbols_of(kernel: Path) -> Path:
-    """Return the file with a kernel's debug information: that of our build, else the kernel."""
-    beside = name_symbols(kernel)
-    return beside if beside.exists() else kernel
+    """Return the file with most of a kernel's debug information; at worst, the kernel itself."""
+    return next((one for one in (name_symbols(kernel), name_lines(kernel)) if one.exists()), kernel)
 
 
 def render_backtrace(console: str, kernel: Path) -> list[str]:

@@ -8,7 +8,15 @@ from pathlib import Path
 import pytest
 
 from ssi.common.errors import BuildError
-from ssi.host.build.apt import Mirror, choose_mirror, parse_deb822, parse_list, read_sources
+from ssi.host.build.mirrors import (
+    KEYRING,
+    Mirror,
+    choose_mirror,
+    find_archive,
+    parse_deb822,
+    parse_list,
+    read_sources,
+)
 
 ONE_LINE = """
 # comment
@@ -101,7 +109,7 @@ def test_reads_all_files(tmp_path: Path) -> None:
 
 
 def test_a_vendors_stable_is_not_taken_for_debian(tmp_path, monkeypatch):
-    monkeypatch.setattr("ssi.host.build.apt.LISTS", tmp_path)
+    monkeypatch.setattr("ssi.host.build.mirrors.LISTS", tmp_path)
     (tmp_path / "vendor.example_deb_dists_stable_InRelease").write_text("\nOrigin: Vendor\n")
     (tmp_path / "b.example:81_debian_dists_sid_InRelease").write_text("\nOrigin: Debian\n")
     vendor, unknown, debian = parse_list(
@@ -110,7 +118,24 @@ def test_a_vendors_stable_is_not_taken_for_debian(tmp_path, monkeypatch):
     )
     assert choose_mirror([vendor, unknown, debian]).uri == debian.uris[0]
     assert choose_mirror([vendor, unknown]).uri == unknown.uris[0]
-    assert choose_mirror([vendor]).uri == vendor.uris[0]  # a company's copy has its own origin
+    with pytest.raises(BuildError, match="no Debian mirror"):
+        choose_mirror([*parse_list("deb http://u.example/ubuntu noble main"), vendor])
+    (tmp_path / "a.example_debian_dists_sid_InRelease").write_text("\nOrigin: A company\n")
+    assert choose_mirror([vendor, unknown]).uri == unknown.uris[0]
+
+
+def test_a_host_that_does_not_trust_debian_gets_the_keyring(tmp_path, monkeypatch):
+    (tmp_path / "apt.conf").write_text(
+        f'Dir::Etc::trustedparts "{tmp_path}";\n'
+        'Acquire::Snapshots::URI::Origin::Debian "http://old.example/@SNAPSHOTID@/";\n'
+    )
+    monkeypatch.setenv("APT_CONFIG", str(tmp_path / "apt.conf"))
+    monkeypatch.delenv("SSI_ARCHIVE", raising=False)
+    keys = (("signed-by", str(KEYRING)),)
+    assert choose_mirror([], "http://m/debian").options == keys
+    assert find_archive("then") == Mirror("http://old.example/then/", keys)
+    (tmp_path / "debian-archive-trixie-stable.asc").touch()
+    assert not choose_mirror([], "http://m/debian").options
 
 
 def test_a_list_of_mirrors_in_a_file_becomes_its_first_mirror(tmp_path):

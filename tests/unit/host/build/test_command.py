@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import queue
 import signal
 import threading
 from pathlib import Path
@@ -11,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from ssi.common.errors import BuildError
-from ssi.host.build.command import Command, require_tools, run
+from ssi.host.build.command import Beside, Command, require_tools, run
 from ssi.host.uml.process import group_members
 
 
@@ -60,3 +61,16 @@ def test_a_signal_while_it_is_quiet() -> None:
     with pytest.raises(KeyboardInterrupt):
         run(Command(["sleep", "600"]))
     timer.join()
+
+
+def test_an_error_ends_the_tool_that_runs_beside():
+    pids = queue.Queue()
+    sleeper = Command(["sh", "-c", "echo $$; exec sleep 1000"])
+    with pytest.raises(KeyError) as caught, Beside(lambda: run(sleeper, pids.put)):
+        raise KeyError(pids.get(timeout=60))
+    assert not Path("/proc", caught.value.args[0]).exists()
+
+
+def test_an_error_of_the_work_beside_is_raised():
+    with pytest.raises(BuildError, match="false failed"), Beside(lambda: run(Command(["false"]))):
+        pass

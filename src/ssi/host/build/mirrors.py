@@ -1,0 +1,214 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Where this host gets Debian's packages, as its own apt is configured."""
+
+from __future__ import annotations
+
+import contextlib
+import email
+import itertools
+import os
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from ssi.common.errors import BuildError
+from ssi.common.wire import Value
+from ssi.host.build.command import Command, find_tool, run
+
+KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
+ETC, LISTS = Path("/etc/apt"), Path("/var/lib/apt/lists")
+
+CODE_NAMES = frozenset({"sid", "bullseye", "bookworm", "trixie", "forky", "duke"})
+SUITES = CODE_NAMES | {"oldstable", "stable", "testing", "unstable", "experimental"}
+"""Names by which a line of sources is known to be Debian's."""
+
+
+class Source(Value):
+    """One entry of the host's lists of package sources."""
+
+    uris: tuple[str, ...]
+    suites: tuple[str, ...]
+    components: tuple[str, ...]
+    options: tuple[tuple[str, str], ...] = ()
+    key: str = ""
+    """A key that is written out in the entry itself."""
+
+
+class Mirror(Value):
+    """A source of Debian's packages, with the key that verifies their signatures."""
+
+    uri: str
+    options: tuple[tuple[str, str], ...] = ()
+    key: str = ""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the mirror is on this machine, where no node finds it."""
+        return bool(re.match(r"file:|copy:|\w+://(localhost\b|127\.|\[::1])", self.uri))
+
+    def line(self, suite: str, key_file: Path | None = None) -> str:
+        """Return the line of a sources.list for `suite`."""
+        options = dict(self.options)
+        if self.key and key_file:
+            options["signed-by"] = os.fspath(key_file)
+        words = " ".join(f"{name}={value}" for name, value in options.items())
+        return f"deb {f'[{words}] ' if words else ''}{self.uri} {suite} main"
+
+
+KEPT_OPTIONS = ("signed-by", "trusted", "allow-insecure", "check-valid-until")
+
+
+def _keep_options(options: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    return tuple((name, options[name]) for name in KEPT_OPTIONS if options.get(name))
+
+
+def parse_list(text: str) -> list[Source]:
+    """Return the entries of `text`, in the one-line format of sources.list."""
+    pattern = re.compile(r"deb\s+(?:\[([^\]]*)\]\s*)?(\S+)\s+(\S+)\s*(.*)")
+    sources = []
+    for line in text.splitlines():
+        if not (matched := pattern.fullmatch(line.partition("#")[0].strip())):
+            continue
+        words = (word.partition("=") for word in (matched[1] or "").split())
+        options = {name.lower(): value for name, _, value in words}
+        sources.append(
+            Source((matched[2],), (matched[3],), tuple(matched[4].split()), _keep_options(options))
+        )
+    return sources
+
+
+def parse_stanza(text: str) -> dict[str, str]:
+    """Return the fields of `text`, whose format is that of a mail's head."""
+    fields = email.message_from_string(text.strip("\n")).items()
+    return {name.lower(): re.sub(r"\n[ \t]", "\n", value).strip() for name, value in fields}
+
+
+def _unfold_key(text: str) -> str:
+    """Return a key that stands in a field: its empty lines are written as a dot there."""
+    return "\n".join("" if line.strip() == "." else line for line in text.strip().splitlines())
+
+
+def parse_deb822(text: str) -> list[Source]:
+    """Return the entries of `text`, in the format of `.sources` files."""
+    uncommented = "\n".join(line for line in text.splitlines() if not line.startswith("#"))
+    sources = []
+    for stanza in re.split(r"\n[ \t]*\n", uncommented):
+        fields = parse_stanza(stanza)
+        enabled = fields.get("enabled", "yes").lower() not in {"no", "false", "0", "off", "disable"}
+        if not enabled or "deb" not in fields.get("types", "").split():
+            continue
+        is_inline = "BEGIN PGP" in fields.get("signed-by", "")
+        key = _unfold_key(fields.pop("signed-by")) if is_inline else ""
+        uris, suites, components = (
+            tuple(fields.get(name, "").split()) for name in ("uris", "suites", "components")
+        )
+        sources.append(Source(uris, suites, components, _keep_options(fields), key))
+    return sources
+
+
+def read_sources(etc: Path = ETC) -> list[Source]:
+    """Return all entries of the host's lists, in apt's order."""
+    sources: list[Source] = []
+    parts = sorted((etc / "sources.list.d").glob("*"))
+    for path in (etc / "sources.list", *parts):
+        try:
+            text = path.read_text(errors="replace")
+        except OSError:
+            continue
+        if path.suffix == ".list":
+            sources += parse_list(text)
+        elif path.suffix == ".sources":
+            sources += parse_deb822(text)
+    return sources
+
+
+def _is_debian(suite: str) -> bool:
+    return re.split("[-/]", suite)[0] in SUITES and not suite.endswith("security")
+
+
+def _rank_origin(source: Source) -> int:
+    """Return 0 if apt's last Release file says Debian, 2 if it names a vendor, 1 without one."""
+    for uri, suite in itertools.product(source.uris, source.suites):
+        place = re.sub(r"^[^:]*:(//)?([^/]*@)?", "", uri).rstrip("/").replace("_", "%5f")
+        for name in "InRelease", "Release":
+            with contextlib.suppress(OSError):
+                text = (LISTS / f"{place}/dists/{suite}/{name}".replace("/", "_")).read_bytes()
+                return 0 if b"Origin: Debian" in text.splitlines() else 2
+    return 1
+
+
+def _follow_list(uri: str) -> str:
+    """Return the first mirror of a list in a file, which a root would lack; else return `uri`."""
+    if uri.startswith("mirror+file:"):
+        with contextlib.suppress(OSError):
+            if first := re.search(r"(?m)^[^#\s]+", Path(uri.partition(":")[2]).read_text()):
+                return first[0]
+    return uri
+
+
+def _read_setting(name: str) -> str:
+    """Return a setting of the host's apt, or an empty text."""
+    if not find_tool("apt-config"):
+        return ""
+    found = re.search(r"(?m)^value='(.*)'$", run(Command(["apt-config", "shell", "value", name])))
+    return found[1] if found else ""
+
+
+def _name_keys(uri: str) -> Mirror:
+    """Return the mirror `uri` with Debian's keys, which Ubuntu's apt does not trust by itself."""
+    trusted = Path(_read_setting("Dir::Etc::trustedparts/d") or ETC / "trusted.gpg.d")
+    if KEYRING.exists() and not any(trusted.glob("debian-archive-*")):
+        return Mirror(uri, (("signed-by", os.fspath(KEYRING)),))
+    return Mirror(uri)
+
+
+def choose_mirror(sources: Iterable[Source], given: str = "") -> Mirror:
+    """Return the mirror of Debian itself among `sources`; the URI `given` overrides them."""
+    if given:
+        return _name_keys(given)
+    for source in sorted(sources, key=_rank_origin):
+        # Many vendors call their suite "stable". A company's copy of Debian has its code name.
+        if _rank_origin(source) == 2 and CODE_NAMES.isdisjoint(source.suites):
+            continue
+        if "main" not in source.components or not any(map(_is_debian, source.suites)):
+            continue
+        for uri in source.uris:
+            if not uri.startswith("cdrom:"):
+                return Mirror(_follow_list(uri), source.options, source.key)
+    raise BuildError(
+        "no Debian mirror among this machine's package sources",
+        hint="name a mirror: SSI_MIRROR=http://HOST/debian ssi build …"
+        " (its keys: apt-get install debian-archive-keyring)",
+    )
+
+
+def find_mirror() -> Mirror:
+    """Return the mirror this machine uses; SSI_MIRROR in the environment names another."""
+    return choose_mirror(read_sources(), os.environ.get("SSI_MIRROR", ""))
+
+
+def find_archive(snapshot: str) -> Mirror | None:
+    """Return Debian as it was at the time `snapshot`, None if this host knows no such archive."""
+    uri = os.environ.get("SSI_ARCHIVE")
+    if uri is None:
+        uri = _read_setting("Acquire::Snapshots::URI::Origin::Debian")
+    return _name_keys(uri.replace("@SNAPSHOTID@", snapshot)) if ":" in uri else None
+
+
+def find_security() -> Mirror | None:
+    """Return where this machine gets Debian's security updates, None if from nowhere."""
+    for source in read_sources():
+        for suite in source.suites:
+            name, _, rest = suite.partition("-")
+            if name in SUITES and rest == "security" and "main" in source.components:
+                return Mirror(_follow_list(source.uris[0]), source.options, source.key)
+    return None
+
+
+def read_acquire_options() -> list[str]:
+    """Return the host's proxies and https settings as lines of an apt.conf."""
+    if not find_tool("apt-config"):
+        return []
+    lines = run(Command(["apt-config", "dump"])).splitlines()
+    wanted = re.compile(r'Acquire::(https?|ftp)::\S*(Proxy|CA|Verify|Ssl|Timeout)\S* ".+";', re.I)
+    return [line for line in lines if wanted.match(line)]

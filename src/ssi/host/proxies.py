@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The host's proxies, for commands in a node that download something."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping
+
+from ssi.common.wire import Value
+from ssi.host.build.mirrors import read_acquire_options
+
+VARIABLES = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"})
+
+LOOPBACK = re.compile(r"(\w+://)?([^/]*@)?(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1])([:/]|$)", re.I)
+
+# A proxy may have a password, which must not reach the root's disk.
+PROLOGUE = """
+export APT_CONFIG=$(mktemp -p /dev)
+trap 'rm $APT_CONFIG' EXIT
+printf %s "$SSI_APT_SETTINGS" >$APT_CONFIG
+"""
+"""The start of a script that has `Proxies.environment`."""
+
+
+class Proxies(Value):
+    """The settings that a node can use."""
+
+    environment: Mapping[str, str]
+    note: str
+    """Names the settings that were left out, if any."""
+
+
+def choose_proxies(apt_lines: Iterable[str], environment: Mapping[str, str]) -> Proxies:
+    """Return the settings without those that mean the host itself: its loopback and programs."""
+    variables, settings, dropped = {}, "", []
+    for line in apt_lines:
+        name, _, value = line.partition(" ")
+        if LOOPBACK.match(value.strip('";')) or name.lower().endswith("detect"):
+            dropped.append(name)
+        else:
+            settings += f"{line}\n"
+    for name, value in environment.items():
+        if name.lower() not in VARIABLES:
+            continue
+        if name.lower() != "no_proxy" and LOOPBACK.match(value):
+            dropped.append(name)
+        else:
+            variables[name] = value
+    note = f"nodes cannot use a proxy that only the host reaches: {', '.join(dropped)} left out"
+    return Proxies({**variables, "SSI_APT_SETTINGS": settings}, note if dropped else "")
+
+
+def read_proxies() -> Proxies:
+    """Return the proxies of the host's apt and of this process."""
+    return choose_proxies(read_acquire_options(), os.environ)

@@ -1,0 +1,23 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Which of the host's proxies a node gets."""
+
+from __future__ import annotations
+
+import pytest
+
+from ssi.host.proxies import choose_proxies
+
+
+@pytest.mark.parametrize("proxy", ["http://127.0.0.1:3142", "http://a:b@localhost/", "[::1]:80"])
+def test_a_proxy_on_the_loopback_is_left_out(proxy):
+    chosen = choose_proxies([f'Acquire::http::Proxy "{proxy}";'], {"http_proxy": proxy})
+    assert chosen.environment == {"SSI_APT_SETTINGS": ""}
+    assert "Acquire::http::Proxy, http_proxy left out" in chosen.note
+
+
+def test_other_proxies_are_passed_on():
+    line = 'Acquire::http::Proxy "http://localhost.example:3142";'
+    variables = {"HTTPS_PROXY": "http://proxy.example", "no_proxy": "localhost"}
+    chosen = choose_proxies([line], {**variables, "HOME": "/"})
+    assert chosen.environment == {**variables, "SSI_APT_SETTINGS": f"{line}\n"}
+    assert not chosen.note
