@@ -11,13 +11,15 @@ DIST ?= build/dist
 VENV := .venv
 # Named after the Python, so that another one (an upgrade of Debian) makes the directory anew.
 STAMP := $(VENV)/.stamp-$(shell $(PYTHON) -c 'import sys; print("%d.%d" % sys.version_info[:2])')
+TEST_STAMP := $(STAMP)-dev
 PACKAGES := src/ssi/host/packages.txt
 XTERM := src/ssi/web/static/xterm
 PYTEST := $(VENV)/bin/python -P -m pytest
-RUN_TESTS := $(VENV)/bin/python -P tools/run_tests.py
-# Clusters wait more than they compute: four at once keep two CPUs busy.
-WORKERS ?= 4
-# The soak keeps its nodes busy: beside other clusters it takes several times as long.
+SUPPORT := PYTHONPATH=src:tests $(VENV)/bin/python -P -m
+# Tests wait about as long as they compute: two workers keep a CPU busy. Each may need 1.5 GB.
+WORKERS ?= $(shell awk -v most=$$((2 * $$(nproc))) \
+	'/^MemTotal/ { fit = 1 + int($$2 / 2000000); print (fit < most ? fit : most) }' /proc/meminfo)
+PARALLEL = -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 SOAK := tests/cluster/test_soak.py
 SEED ?= 1
 # The soak test sees a slow leak only after an hour.
@@ -31,22 +33,20 @@ LIBRARY := $(PREFIX)/lib/ssi
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
+.PHONY: setup packages test-images test-all test-status durations demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
 	@echo 'make setup          install the Debian and Python packages that are missing'
-	@echo 'make check          linters and unit tests: seconds'
-	@echo 'make check-cluster  tests that boot virtual nodes'
-	@echo 'make check-hosts    tests with nodes on other hosts, which are namespaces; for root'
-	@echo 'make check-machines tests that install two machines in QEMU; for root'
-	@echo 'make check-slow     many nodes, long series of faults, the packages'
+	@echo 'make test           set up, build, and run the short set of tests'
+	@echo 'make test-all       all tests, in parts, from where they stopped; PART=NAME runs one part'
+	@echo 'make test-status    which parts have passed on which commit'
+	@echo 'make check          linters and unit tests, without a build'
 	@echo 'make soak           all features at once under faults: SEED=$(SEED) MINUTES=$(MINUTES) DISKS=$(DISKS) NODES=$(NODES) HOSTS=$(HOSTS)'
 	@echo 'make fuzz           the frames of porter, switch and launcher under sanitizers: SEED=$(SEED) MINUTES=$(MINUTES)'
 	@echo 'make bench          measure, and rewrite bench/figures.md; ONLY=NAME repeats one bench'
-	@echo 'make test           everything, from setting up to the last test'
 	@echo 'make install        to PREFIX ($(PREFIX)); make uninstall removes it again'
-	@echo 'make package        a wheel and a Debian package with the images inside, in $(DIST)'
+	@echo 'make package        a wheel, a Debian package and the images for SSI_IMAGES, in $(DIST)'
 	@echo 'make clean          remove what setting up and testing left in this directory'
 
 # -- setting up --------------------------------------------------------------------------------
@@ -54,6 +54,7 @@ help:
 # Other users cannot write bytecode here, and each of their commands would compile the sources.
 setup: packages $(STAMP) $(XTERM)
 	@$(VENV)/bin/python -P -m compileall -q src
+	$(if $(ALSO),@$(MAKE) --silent $(TEST_STAMP))
 
 packages:
 	@tools/install-packages $(PACKAGES) $(ALSO)
@@ -66,6 +67,12 @@ $(STAMP): pyproject.toml
 	@echo 'Installing Python packages into $(VENV)'
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "$(PYTHON) is too old: 3.11 is needed")'
 	@$(VENV)/bin/python -P -m pip --version >/dev/null 2>&1 || { rm -rf $(VENV); $(PYTHON) -m venv $(VENV); }
+	@$(PYTHON) tools/requirements.py pyproject.toml >$(VENV)/requirements.txt
+	@$(PIP) install --requirement $(VENV)/requirements.txt
+	@touch $@
+
+$(TEST_STAMP): $(STAMP)
+	@echo 'Installing the Python packages of the tests into $(VENV)'
 	@$(PYTHON) tools/requirements.py pyproject.toml dev >$(VENV)/requirements.txt
 	@$(PIP) install --requirement $(VENV)/requirements.txt
 	@touch $@
@@ -78,33 +85,43 @@ demo: setup
 
 # -- testing -----------------------------------------------------------------------------------
 
-check: $(STAMP)
-	$(PYTEST) -m 'not slow' tests/lint tests/unit tests/simulation
+check: $(TEST_STAMP)
+	$(PYTEST) --short $(PARALLEL) tests/lint tests/unit tests/simulation
 
-check-hosts: ALSO = test
-check-hosts: setup
+test-images: ALSO = test
+test-images: setup
+	bin/ssi doctor || true
 	bin/ssi build all
-	$(RUN_TESTS) tests/cluster/test_far_hosts.py -m 'not slow'
+	$(SUPPORT) support.prepared
 
-check-machines: ALSO = machines
-check-machines: setup
-	$(RUN_TESTS) tests/machines -x -m 'not slow'
+test: test-images
+	FUZZ_MINUTES=0.1 $(PYTEST) --short $(PARALLEL) tests --ignore=tests/cluster --ignore=tests/machines
+	SOAK_MINUTES=0.4 $(PYTEST) --short $(PARALLEL) tests/cluster
 
-check-cluster: $(STAMP)
-	$(PYTEST) -m 'cluster and not slow and not hosts' tests
+test-all: test-images
+	$(SUPPORT) support.parts run --workers=$(WORKERS) --since='$(SINCE)' $(PART)
 
-# Many kernels on few CPUs.
-check-slow: ALSO = machines
-check-slow: setup
-	$(PYTEST) -m slow tests
+test-status: $(TEST_STAMP)
+	@$(SUPPORT) support.parts status
+
+durations: $(TEST_STAMP)
+	$(SUPPORT) support.parts durations
+
+# The targets of earlier versions.
+check-hosts: PART = hosts
+check-machines: PART = machines
+check-hosts check-machines check-slow: test-all
+
+check-cluster: test-images
+	$(PYTEST) $(PARALLEL) -m 'not slow' tests/cluster --ignore=tests/cluster/test_far_hosts.py
 
 soak: ALSO = $(if $(filter-out 1,$(HOSTS)),test)
-soak: setup
+soak: setup $(TEST_STAMP)
 	bin/ssi build all
 	SOAK_SEED=$(SEED) SOAK_MINUTES=$(MINUTES) SOAK_DISKS=$(DISKS) SOAK_NODES=$(NODES) SOAK_HOSTS=$(HOSTS) \
 		$(PYTEST) -qs $(SOAK)
 
-fuzz: $(STAMP)
+fuzz: $(TEST_STAMP)
 	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz
 
 bench: ALSO = test
@@ -112,14 +129,6 @@ bench: setup
 	bin/ssi build all
 	$(if $(filter localhost,$(or $(ONLY),localhost)),-$(VENV)/bin/python -m bench.older)
 	$(VENV)/bin/python -m bench.table $(ONLY)
-
-test: ALSO = test
-test: setup
-	bin/ssi doctor || true
-	$(PYTEST) -n 2 --dist loadfile -m 'not slow' tests/lint tests/unit tests/simulation tests/fuzz tests/install
-	bin/ssi build all
-	$(RUN_TESTS) $(SOAK) --durations=1
-	$(RUN_TESTS) tests/cluster --ignore=$(SOAK) -m 'not slow and not hosts' -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations=15
 
 # -- installing --------------------------------------------------------------------------------
 
@@ -139,6 +148,7 @@ install: $(STAMP) $(XTERM)
 package: setup
 	bin/ssi build all
 	PYTHONPATH=src $(VENV)/bin/python -P tools/package.py '$(DIST)'
+	PYTHONPATH=src $(VENV)/bin/python -P tools/export_images.py '$(DIST)/images'
 
 uninstall:
 	for name in ssi $(LINKS); do rm -f '$(DESTDIR)$(PREFIX)/bin/'$$name '$(DESTDIR)$(BASH_COMPLETION)/'$$name; done

@@ -1,17 +1,18 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Time limits for each phase of a test and for long tests, and a record of the host's pauses."""
+"""The choice of the short set, time limits for each phase of a test, and the plugins."""
 
 from __future__ import annotations
 
-import os
+import collections
 import signal
-import time
 from pathlib import Path
 
 import hypothesis
 import pytest
 
+from support.marks import is_short
 from support.pauses import Pauses
+from support.results import Recorder, read_durations
 
 AGAIN_S = 30
 
@@ -25,22 +26,29 @@ hypothesis.settings.load_profile("untimed")
 
 
 def pytest_addoption(parser):
-    parser.addoption("--excuses", type=Path, help="record which failures may run again, as JSON")
+    parser.addoption("--short", action="store_true", help="run only the tests of `make test`")
+    parser.addoption("--results", type=Path, metavar="FILE", help="append each file's result")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     # A shell's background job ignores these, and the tests' commands would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGQUIT, signal.SIG_DFL)
-    config.pluginmanager.register(Pauses(config))
+    config.pluginmanager.register(Pauses())
+    if (path := config.getoption("results")) and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Recorder(path))
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_runtest_setup(item):
-    """Skip a long test after LONG_TESTS_UNTIL, in seconds since the epoch; .ci/run sets it."""
-    until = float(os.environ.get("LONG_TESTS_UNTIL", "inf"))
-    if item.get_closest_marker("long") and time.time() > until:
-        pytest.skip(f"no time is left for the long tests of {item.path.name}")
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items):
+    """Choose the tests, and run the longest files first: the workers then end together."""
+    if config.getoption("short"):
+        config.hook.pytest_deselected(items=[item for item in items if not is_short(item)])
+        items[:] = filter(is_short, items)
+    durations, of_file = read_durations(), collections.Counter()
+    for item in items:
+        of_file[item.path] += durations.get(item.nodeid, 0)
+    items.sort(key=lambda item: (-of_file[item.path], item.path))
 
 
 LIMIT = pytest.StashKey[object]()

@@ -20,32 +20,46 @@ from ssi.host.build.virtiofsd import VIRTIOFSD
 from ssi.host.paths import TOP
 from support.clusters import Cluster, Images, Ssi, copy_images, make_home, started
 from support.person import Person, normal_user
-from support.reused import ROOMY, Reused
+from support.pool import Pool, uses_pool
 
 LOOK_S = 20
 BLOCKED = "dmesg -c >/dev/null; echo w >/proc/sysrq-trigger; dmesg"
 
-DOUBTED = pytest.StashKey[bool]()
-"""Whether a test has failed since the clusters that run were last looked at."""
+HAS_FAILED = pytest.StashKey[bool]()
+POOLED = pytest.StashKey[set[Path]]()
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
-    """Run large files first; the reused cluster comes last, and so never idles."""
-    for item in items:
-        if Path(__file__).parent in item.path.parents:
-            item.add_marker("cluster")
+def pytest_collection_modifyitems(config, items) -> Generator[None]:
+    """The files on the pool's cluster come last, so that each worker boots that cluster once."""
     yield
-    sizes = collections.Counter(item.path for item in items)
-    items.sort(key=lambda item: (bool(item.get_closest_marker("reuses")), -sizes[item.path]))
+    files = collections.defaultdict(list)
+    for item in items:
+        if item.path.parent == Path(__file__).parent:
+            files[item.path].append(item)
+    config.stash[POOLED] = {path for path, tests in files.items() if uses_pool(tests)}
+    items.sort(key=lambda item: item.path in config.stash[POOLED])
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
+    """After a failure all fixtures end: the next test gets new clusters, consoles and user."""
+    has_failed = True
+    try:
+        yield
+        has_failed = item.stash.get(HAS_FAILED, False)
+    finally:
+        if has_failed:
+            item.session._setupstate.teardown_exact(None)  # pytest has no public way
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, object]:
     """Keep the logs of all clusters when a test fails, and say where."""
     report = yield
-    if report.failed:
-        item.session.stash[DOUBTED] = True
+    # A file's cluster that has not started is not tried again: pytest repeats the error at once.
+    if report.failed and (report.when == "call" or Cluster.running):
+        item.stash[HAS_FAILED] = True
     person = getattr(item, "funcargs", {}).get("person")
     if report.failed and isinstance(person, Person):
         kept = TOP / "build/test-logs" / f"{item.name}-{report.when}"
@@ -124,15 +138,6 @@ def builder(person: Person, request: pytest.FixtureRequest) -> Iterator[Ssi]:
 
 
 @pytest.fixture(autouse=True)
-def whole(ssi: Ssi, request: pytest.FixtureRequest) -> None:
-    """After a test that failed all clusters are whole again, or the next would fail with it."""
-    if request.session.stash.get(DOUBTED, False):
-        request.session.stash[DOUBTED] = False
-        for cluster in ssi.running:
-            cluster.reset(*range(1, cluster.count + 1))
-
-
-@pytest.fixture(autouse=True)
 def calm(ssi: Ssi) -> Iterator[None]:
     """No daemon meets an error that only its log tells of."""
     yield
@@ -141,20 +146,18 @@ def calm(ssi: Ssi) -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def reused(ssi: Ssi) -> Iterator[Reused]:
-    """A worker's cluster for all files that have the mark `reuses`."""
-    with contextlib.closing(Reused(ssi)) as reused:
-        yield reused
+def pool(ssi: Ssi) -> Iterator[Pool]:
+    with contextlib.closing(Pool(ssi)) as pool:
+        yield pool
 
 
 @pytest.fixture(scope="module")
-def shared(ssi: Ssi, request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """A cluster of nodes 1 to 3 for a file. Without workers, each file gets a new cluster."""
-    reuses = request.node.get_closest_marker("reuses")
-    if reuses and hasattr(request.config, "workerinput"):
-        yield request.getfixturevalue("reused").take(request.session.testsfailed)
+def shared(ssi: Ssi, pool: Pool, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """A cluster of nodes 1 to 3 for a file: the pool's, or a new one (support/pool.py)."""
+    if request.path in request.config.stash[POOLED]:
+        yield pool.take()
     else:
-        with started(ssi, 3, *ROOMY if reuses else ()) as cluster:
+        with started(ssi, 3, *request.module.OWN_CLUSTER) as cluster:
             yield cluster
 
 

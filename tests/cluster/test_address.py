@@ -317,7 +317,6 @@ def test_the_director_dies(trio: Cluster) -> None:
         assert [talk(client) for client in clients] == [[str(node) for node in others]] * 3
 
 
-@pytest.mark.long
 def test_the_next_director_waits_for_a_slow_node(trio: Cluster) -> None:
     director = init_node(trio)
     others = [node for node in NODES if node != director]
@@ -376,7 +375,6 @@ CVIP = "<cvip><ip_addr>{}</ip_addr>{}</cvip>\n"
 OF_LAST = "<real_server_node><node_num>{}</node_num></real_server_node>"
 
 
-@pytest.mark.long
 def test_a_file_lists_more_addresses(trio: Cluster) -> None:
     director = init_node(trio)
     first, last = (node for node in NODES if node != director)

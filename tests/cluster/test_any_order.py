@@ -10,7 +10,7 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
 
 
 def ring(cluster: Cluster, *nodes: int) -> None:

@@ -14,6 +14,8 @@ from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.programs import render_sleep, start_with_passing_obstacle
 from support.terminal import PASSWORD, Terminal, attached
 
+OWN_CLUSTER = ("-m", "256")
+
 PROMPT = r"root@node1:[^ ]*# "
 PROGRAM = "/srv/counts.py"
 SLEEP = render_sleep()
@@ -106,13 +108,12 @@ def restart(cluster: Cluster, node: int, file: str, uid: int = 0) -> str:
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Cluster:
     """Three nodes; the password has been changed."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        prepare(cluster)
-        cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
-        cluster.run(1, "sh", "-c", "cat >/root/echo.py", given=ECHO.encode())
-        yield cluster
+    prepare(shared)
+    shared.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
+    shared.run(1, "sh", "-c", "cat >/root/echo.py", given=ECHO.encode())
+    return shared
 
 
 def prepare(cluster: Cluster) -> None:
@@ -457,7 +458,6 @@ def test_files_that_are_others_by_now(trio: Cluster) -> None:
     assert not counting.is_there()
 
 
-@pytest.mark.long
 def test_when_the_daemon_is_killed_it_goes_on(trio: Cluster) -> None:
     counting = count(trio, 1, "daemon")
     counting.save(2, "/srv/daemon", "-k")
@@ -472,7 +472,6 @@ def test_when_the_daemon_is_killed_it_goes_on(trio: Cluster) -> None:
     assert trio.run(3, "cat", "/srv/daemon.end") == "137\n"
 
 
-@pytest.mark.long
 def test_over_the_end_of_the_cluster(ssi: Ssi) -> None:
     with started(ssi, 2, "-m", "256") as cluster:
         prepare(cluster)

@@ -11,8 +11,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 
-pytestmark = pytest.mark.long
-
 NEAR_S = 0.5
 """What a command takes to say the time is within it."""
 

@@ -10,8 +10,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster
 
-pytestmark = pytest.mark.reuses
-
 # Prints each transition that the pollable descriptor reports.
 WATCH = """\
 import select, ssi.api

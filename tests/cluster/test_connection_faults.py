@@ -13,8 +13,6 @@ from support.clusters import Cluster, Ssi
 from support.deaths import crash_at, die_at
 from support.talks import ADDRESSES, PROGRAM, ask, started_for_talks
 
-pytestmark = pytest.mark.long
-
 NODES = (1, 2, 3)
 PORTS = itertools.count(7100)
 RESET = "ConnectionResetError"

@@ -13,8 +13,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 from support.terminal import FIRST_PASSWORD, PASSWORD, Terminal, attached
 
-pytestmark = pytest.mark.long
-
 LOST = 69
 
 BEGIN_AGAIN = """

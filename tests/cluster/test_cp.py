@@ -13,8 +13,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, Result
 
-pytestmark = pytest.mark.reuses
-
 ODD = "a b\n'$(id)\"*"
 
 

@@ -26,6 +26,8 @@ from support.journal import check_records, start_writers, wait_for_records
 from support.marks import slowly
 from support.terminal import attached
 
+OWN_CLUSTER = ()
+
 
 @pytest.mark.parametrize("count", [1, *slowly(20)])
 def test_crashes_and_rejoins_in_a_row(trio: Cluster, count: int) -> None:
@@ -77,7 +79,6 @@ def test_two_at_once(trio: Cluster) -> None:
 
 
 @pytest.mark.parametrize("survivors", [(), *slowly((2,))])
-@pytest.mark.long
 def test_a_crash_of_all_is_repaired_at_the_next_start(ssi: Ssi, survivors: tuple[int, ...]) -> None:
     with started(ssi, 3) as cluster:
         number = str(cluster.number)
@@ -189,7 +190,6 @@ end
 """
 
 
-@pytest.mark.long
 def test_a_slow_fence_agent_spares_the_next_boot(trio: Cluster) -> None:
     def count(text: str) -> int:
         return (trio.logs / "supervisor.log").read_text().count(text)
@@ -210,7 +210,6 @@ def test_a_slow_fence_agent_spares_the_next_boot(trio: Cluster) -> None:
     trio.run(3, "sh", "-c", f"{WRITE}; rm /root/twice")
 
 
-@pytest.mark.long
 def test_the_next_boot_waits_until_the_fence_is_recorded(trio: Cluster) -> None:
     def count(text: str) -> int:
         return (trio.logs / "supervisor.log").read_text().count(text)

@@ -23,8 +23,6 @@ from support.clusters import (
     started,
 )
 
-pytestmark = pytest.mark.long
-
 CVIP = "<cvip><ip_addr>{}</ip_addr></cvip>\n"
 
 # Python loads a codec, and an import inside a function, only when the line runs.

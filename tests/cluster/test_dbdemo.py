@@ -14,8 +14,6 @@ from support.clusters import Cluster, Ssi, started
 from support.marks import slowly
 from support.terminal import PASSWORD, Terminal, attached
 
-pytestmark = pytest.mark.long
-
 PROMPT = r"root@node1:[^ ]*# "
 ALPHABET = (IMAGE / "rootfs/tree/root/dbdemo/alphabet").read_text().split()
 LINE = re.compile(r"node (\d+): (\S+)\r\n")

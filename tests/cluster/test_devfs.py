@@ -17,11 +17,12 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, kill_daemon, started
+from support.clusters import Cluster, kill_daemon
 from support.fifos import Actor, Doing, Refused, acting
 from support.terminal import PASSWORD, attached
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ("-m", "256")
+
 
 LOOK = """
 import json, os, stat, sys
@@ -48,11 +49,10 @@ _numbers = itertools.count(1)
 
 
 @pytest.fixture(scope="module")
-def own(ssi: Ssi) -> Iterator[Cluster]:
+def own(shared: Cluster) -> Cluster:
     """Three nodes that no other test uses."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
-        yield cluster
+    shared.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
+    return shared
 
 
 @pytest.fixture

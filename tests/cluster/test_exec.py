@@ -17,8 +17,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster
 
-pytestmark = pytest.mark.reuses
-
 LOST, TIMED_OUT = 69, 124
 
 

@@ -11,8 +11,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster
 from support.terminal import Terminal, typing
 
-pytestmark = pytest.mark.reuses
-
 LOST = 69
 
 

@@ -15,26 +15,25 @@ from ssi.testing import wait_until
 from support.clusters import (
     FIND_DAEMON,
     Cluster,
-    Ssi,
     answers,
     kill_daemon,
     run_in_ramdisk,
     set_fault,
-    started,
 )
 from support.deaths import SET
 from support.families import PROGRAM, Parent, check_empty, move
 from support.terminal import PASSWORD, Terminal, attached
+
+OWN_CLUSTER = ("-m", "256")
 
 CONTINUED = 0xFFFF
 PROMPT = r"root@node1:[^ ]*# "
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Cluster:
     """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        yield cluster
+    return shared
 
 
 @pytest.fixture(scope="module")
@@ -391,7 +390,6 @@ def test_pipes_to_children_are_where_the_children_are(trio: Cluster) -> None:
     check_empty(trio)
 
 
-@pytest.mark.long
 def test_a_node_dies(trio: Cluster) -> None:
     """If a child's node dies, the parent is told. If the parent's dies, children are orphans."""
     parent = Parent(trio)
@@ -413,7 +411,6 @@ def test_a_node_dies(trio: Cluster) -> None:
     parent.end()
 
 
-@pytest.mark.long
 def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
     """While the home is down a child only follows its parent. Later its new ghost reports."""
     trio.reset(1, 2, 3)

@@ -15,8 +15,6 @@ from ssi.testing import wait_until
 from support.clusters import answers, kill_daemon, run_in_ramdisk, started
 from support.hosts import far_hosts
 
-pytestmark = pytest.mark.hosts
-
 APPEND = """
 import itertools, os, sys
 fd = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT | os.O_APPEND)

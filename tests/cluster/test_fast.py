@@ -11,8 +11,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, stop_daemon
 
-pytestmark = pytest.mark.reuses
-
 
 def burn(cluster: Cluster, node: int) -> str:
     """Keep `node` busy with two processes; return their PIDs."""

@@ -1,10 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A page fault at the end of a run of written pages maps further pages (uml-fault-ahead.patch)."""
 
-import pytest
-
-pytestmark = pytest.mark.reuses
-
 # Writes the first 40 pages of a mapping, and prints how many pages are resident.
 WRITES = """
 import ctypes, mmap, sys

@@ -18,8 +18,6 @@ from support.clusters import Cluster, kill_daemon
 from support.fifos import Actor, Refused, acting, connect
 from support.marks import slowly
 
-pytestmark = pytest.mark.reuses
-
 _numbers = itertools.count(1)
 SEED = 6
 

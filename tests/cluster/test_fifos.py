@@ -14,9 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from support.clusters import Cluster, Ssi, find_porter, started
+from support.clusters import Cluster, find_porter
 from support.fifos import Actor, Refused, acting, connect
 from support.terminal import PASSWORD, attached
+
+OWN_CLUSTER = ("-m", "256")
 
 NODES = (1, 2, 3)
 PAIRS = [(1, 1), (1, 2), (2, 1)]
@@ -26,11 +28,10 @@ _numbers = itertools.count(1)
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Cluster:
     """Three nodes."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
-        yield cluster
+    shared.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
+    return shared
 
 
 @pytest.fixture

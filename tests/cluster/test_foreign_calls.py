@@ -13,8 +13,6 @@ from ssi.testing import wait_until
 from support.clusters import CPUS, Cluster, kill_daemon
 from support.programs import render_sleep
 
-pytestmark = pytest.mark.reuses
-
 # The target: prints its PID and its other thread's, then each signal that comes, with its value.
 TARGET = """\
 import os, signal, sys, threading

@@ -134,7 +134,6 @@ def test_both_packages_have_the_docs_and_the_examples(packages):
             assert f"share/doc/ssi/{name}" in listed
 
 
-@pytest.mark.long
 def test_lintian_finds_nothing(packages):
     lintian = find_tool("lintian", "lintian")
     subprocess.run([lintian, "--fail-on=error,warning", *packages.glob("*.deb")], check=True)

@@ -12,8 +12,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Result, kill_daemon
 from support.programs import render_sleep
 
-pytestmark = pytest.mark.reuses
-
 SLEEP = render_sleep()
 ALICE, BOB = 1001, 1002
 

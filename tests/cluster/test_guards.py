@@ -7,8 +7,6 @@ import pytest
 
 from support.clusters import Cluster, find_porter
 
-pytestmark = pytest.mark.reuses
-
 # Takes three kinds of locks. The first copy starts a second on node 2 while it holds them.
 LOCKS = """\
 import fcntl, os, struct, subprocess, sys

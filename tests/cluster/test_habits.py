@@ -10,8 +10,6 @@ import pytest
 from support.clusters import COMMAND_S, Cluster
 from support.ics import free_port
 
-pytestmark = pytest.mark.reuses
-
 
 @pytest.mark.parametrize("word", ["-9", "-KILL"])
 def test_kill_takes_the_signal_as_an_option(trio: Cluster, word: str) -> None:

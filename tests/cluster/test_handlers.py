@@ -7,8 +7,6 @@ import pytest
 
 from support.clusters import find_porter, run_in_ramdisk
 
-pytestmark = pytest.mark.reuses
-
 HANDLES = """
 import ctypes, os, signal, struct, sys, time
 libc = ctypes.CDLL(None, use_errno=True)

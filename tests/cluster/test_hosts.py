@@ -9,8 +9,6 @@ import pytest
 
 from support.clusters import COMMAND_S, Ssi
 
-pytestmark = pytest.mark.long
-
 ODD_HOME = """\
 set -e
 mkdir -p "$HOME/.ssiuml" "$XDG_RUNTIME_DIR" "$TMPDIR"

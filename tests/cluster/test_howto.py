@@ -4,19 +4,23 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
 import shutil
 import subprocess
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import pytest
 
+from ssi.host.paths import TOP
 from ssi.testing import wait_until
 from support.clusters import Cluster, Images, Ssi, make_home
-from support.howto import HOST, PAGES, SOFTWARE, Numbers, Step, read_steps
+from support.howto import GUIDES, HOST, PAGES, SOFTWARE, TUTORIAL, Numbers, Step, read_steps
+from support.marks import slowly
 from support.packages import install_packages
 from support.person import Person
+from support.prepared import copy_prepared
 from support.terminal import ASKS, DETACH, FIRST_PASSWORD, PASSWORD, ROWS, TAKEN, Terminal
 
 COLUMNS = 400
@@ -26,7 +30,7 @@ CODES = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]|\x1b\][^\x07]*\x07")
 ELSEWHERE = {
     "make setup": "`make test` begins with it",
     "sudo make install": "tests/install does it, in a directory of its own",
-    "ssi build kernel --source ~/linux-7.2.tar.xz": "compiles another kernel for ten minutes",
+    "ssi build kernel --source ~/linux-7.3.8.tar.xz": "compiles another kernel for minutes",
     "ssi build root --include vim,strace": "makes another root for minutes",
     "ssi build root --suite forky": "so does this",
     "apt-get install cron nginx postgresql": "test_services.py and examples/database.py do that",
@@ -35,31 +39,24 @@ ELSEWHERE = {
 
 LOOKS = ("cat", "cluster", "migrate --check", "ssi ls", "ssi exec", "spawndaemon -L", "where_pid")
 """Commands that change nothing: a reader types them again until they say what the page says."""
+LOOK_S = 30
 
 NOTICE = re.compile(r"\[\d+\][-+]? .*|node\d+ is up|Hello World")
 """What a shell says of its jobs at some time, progress, and what others say on its console."""
 
-SETTING_UP = "tutorial: What you need"
+SETTING_UP = "What you need"
 """The section that is read in the checkout; the rest is typed at home."""
 
-STOPPING = "tutorial: Stopping the cluster"
-"""Left out, so that the guides need no boot; administration.md has the same command."""
-
 PANIC = "ssi exec 2 -- sh -c 'echo c >/proc/sysrq-trigger'"
-TELLS = ("bin/ssi doctor", PANIC)
-"""Commands whose status is not 0: it tells what the machine lacks, or that the node is dead."""
+STATUSES = {"bin/ssi doctor": ("0", "1"), PANIC: ("69",), "migrate --check 39050 65790": ("1",)}
+"""The commands whose status is not just 0: the machine may lack something, the node is dead, and
+one process cannot move."""
 
 WAITS = {
     "l.sem_wait": "/dev/shm/sem.gate", 'l.bind("/root/files")': "/root/files",
     'l.bind("/root/pipes")': "/root/pipes", "nc -lU": "/root/letters", ">/fifo": "/fifo",
 }  # fmt: skip
 """In commands that wait for what is typed elsewhere, and what is there once they do."""
-
-INSTALLS_S = 400
-"""A node unpacks as slowly as it computes."""
-
-BUSY = "MEMORY=256\nTOKEN=4000\n"
-"""The ssiuml.conf of a reader whose machine does other things as well."""
 
 
 class Reader:
@@ -145,22 +142,26 @@ class Reader:
         step, begin = self._waiting.pop(node)
         screen = self.screens[node]
         screen.expect(ASKS, timeout_s=180)
-        printed = read_output(screen.shown[begin:])
-        status = self._line(screen, "echo $?").split("\n")[0]
-
-        def is_right() -> bool:
-            return self._is_as_printed(step, printed)
+        wrong = self._judge(step, screen, read_output(screen.shown[begin:]))
 
         def look_again() -> bool:
-            nonlocal printed, status
-            printed = self._line(screen, self.numbers.put(step.command))
-            return is_right()
+            nonlocal wrong
+            wrong = self._judge(step, screen, self._line(screen, self.numbers.put(step.command)))
+            return not wrong
 
-        if not is_right():
-            assert step.command.startswith(LOOKS), self._explain(step, printed)
-            wait_until(look_again, self._explain(step, printed))
-        elif step.command not in {*PLAYS, *TELLS}:
-            assert status == "0", f"line {step.line}: status {status}: {printed}"
+        if wrong and step.printed and step.command.startswith(LOOKS) and step.command != PANIC:
+            with contextlib.suppress(TimeoutError):
+                wait_until(look_again, wrong, timeout=LOOK_S)
+        assert not wrong, f"{step.section}, line {step.line}: {step.command!r} {wrong}"
+
+    def _judge(self, step: Step, screen: Terminal, printed: str) -> str:
+        """Return what is wrong with the output or the status of the screen's last command."""
+        [status] = re.findall(r"status=(\d+)", self._line(screen, "echo status=$?"))
+        if not self._is_as_printed(step, printed):
+            return f"printed {printed!r}, not {step.printed}"
+        if step.command not in PLAYS and status not in STATUSES.get(step.command, ("0",)):
+            return f"ended with status {status}: {printed!r}"
+        return ""
 
     def finish_all(self) -> None:
         """Wait for the end of all commands."""
@@ -179,9 +180,6 @@ class Reader:
         if not any(map(NOTICE.fullmatch, wanted)):
             lines = [line for line in lines if not NOTICE.fullmatch(line)]
         return not wanted or self.numbers.match_all(wanted, lines, alone=step.command not in PLAYS)
-
-    def _explain(self, step: Step, printed: str) -> str:
-        return f"line {step.line}: {step.command!r} printed {printed!r}, not {step.printed}"
 
     def close(self) -> None:
         """Close all windows."""
@@ -305,22 +303,6 @@ PLAYS: dict[str, Callable[[Reader, Terminal], None]] = {
 """What a reader does while a command runs."""
 
 
-INSTALLED = {"files: Watching for changed files": "inotify-tools"}
-"""What the text of a section has installed, by commands that are not in a line of their own."""
-
-
-def read_sections() -> dict[str, list[Step]]:
-    """Return the steps of the pages by their sections."""
-    sections: dict[str, list[Step]] = {}
-    for page in PAGES:
-        for step in read_steps(page):
-            sections.setdefault(f"{page.stem}: {step.section}", []).append(step)
-    return sections
-
-
-SECTIONS = read_sections()
-
-
 @contextlib.contextmanager
 def reading(person: Person, images: Images, name: str) -> Iterator[Reader]:
     """A reader who has built all images, with a private kernel and ramdisk in ~/my.
@@ -334,8 +316,6 @@ def reading(person: Person, images: Images, name: str) -> Iterator[Reader]:
         (home / directory).mkdir()
     shutil.copy(ssi.images.kernel, home / "my/linux")
     shutil.copy(ssi.images.ramdisk, home / "my/initrd.img")
-    (home / ".ssiuml").mkdir()
-    (home / ".ssiuml/ssiuml.conf").write_text(BUSY)
     if ssi.person.uid:
         subprocess.run(["chown", "-R", str(ssi.person.uid), home], check=True)
     reader = Reader(ssi)
@@ -351,7 +331,25 @@ def reading(person: Person, images: Images, name: str) -> Iterator[Reader]:
 @pytest.fixture(scope="module")
 def reader(person: Person, images: Images) -> Iterator[Reader]:
     with reading(person, images, "reader") as reader:
+        reader.type(Step("", 0, HOST, "cd"))
         yield reader
+
+
+def type_steps(reader: Reader, steps: Iterable[Step]) -> None:
+    for _, section in itertools.groupby(steps, lambda step: step.section):
+        for step in section:
+            if step.command not in ELSEWHERE:
+                reader.type(step)
+        reader.finish_all()
+
+
+@pytest.mark.short
+def test_the_tutorial_works_as_printed(person: Person, images: Images) -> None:
+    steps = [*read_steps(TUTORIAL)]
+    with reading(person, images, "tutorial") as reader:
+        type_steps(reader, (step for step in steps if step.section == SETTING_UP))
+        reader.type(Step("", 0, HOST, "cd"))
+        type_steps(reader, (step for step in steps if step.section != SETTING_UP))
 
 
 @pytest.mark.slow
@@ -371,20 +369,19 @@ def test_software_runs_as_printed(person: Person, images: Images) -> None:
         reader.type(stop)
 
 
-@pytest.mark.parametrize("section", [name for name in SECTIONS if name != STOPPING])
-def test_commands_work_as_printed(reader: Reader, section: str) -> None:
-    if section in INSTALLED:
-        # From where this machine has its packages.
-        install_packages(reader.cluster, INSTALLED[section])
-    for step in SECTIONS[section]:
-        if step.command not in ELSEWHERE:
-            reader.type(step)
-    reader.finish_all()
-    if section == SETTING_UP:
-        reader.type(Step(section, 0, HOST, "cd"))
+@pytest.mark.short
+@pytest.mark.parametrize("name", [*GUIDES[:-2], *slowly(*GUIDES[-2:])])
+def test_a_guide_works_as_printed(reader: Reader, name: str) -> None:
+    """The guides share a cluster, but none builds on another."""
+    if not reader.cluster.control.exists():
+        reader.has_new_root = True
+        if name != "images":  # that page starts its own
+            reader.ssi("start", "-r", str(copy_prepared(reader.ssi.images.root.parent)))
+    type_steps(reader, read_steps(TOP / f"docs/guide/{name}.md"))
 
 
+@pytest.mark.short
 def test_the_special_cases_are_on_the_pages() -> None:
-    commands = {step.command for name in SECTIONS if name != STOPPING for step in SECTIONS[name]}
-    assert commands >= {*ELSEWHERE, *PLAYS, PANIC, *(step.command for step in SECTIONS[STOPPING])}
-    assert SECTIONS.keys() >= {SETTING_UP, *INSTALLED}
+    steps = [step for page in PAGES for step in read_steps(page)]
+    assert {step.command for step in steps} >= {*ELSEWHERE, *PLAYS, *STATUSES}
+    assert SETTING_UP in {step.section for step in steps}

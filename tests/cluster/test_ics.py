@@ -11,7 +11,8 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 STRANGER = """
 import json, random, socket, ssl

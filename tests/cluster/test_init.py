@@ -8,9 +8,10 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, kill_daemon, started
+from support.clusters import Cluster, kill_daemon
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 SERVICE = "/usr/local/sbin/service-of-test"
 RUNS = "/var/tmp/runs"
@@ -30,14 +31,13 @@ echo "${{0##*/}} $1 $SSI_EVENT" >>{EVENTS}
 
 
 @pytest.fixture(scope="module")
-def cluster(ssi: Ssi) -> Iterator[Cluster]:
+def cluster(shared: Cluster) -> Cluster:
     """Three nodes with a service of their own, which a test has init run."""
-    with started(ssi, 3) as cluster:
-        cluster.write_program(SERVICE, SERVICE_TEXT)
-        for name in ("rc.nodeup", "rc.nodedown"):
-            cluster.write_program(f"/etc/rc.d/{name}", SCRIPT_TEXT)
-        cluster.run(1, "cp", "/etc/inittab.ssi", "/etc/inittab.kept")
-        yield cluster
+    shared.write_program(SERVICE, SERVICE_TEXT)
+    for name in ("rc.nodeup", "rc.nodedown"):
+        shared.write_program(f"/etc/rc.d/{name}", SCRIPT_TEXT)
+    shared.run(1, "cp", "/etc/inittab.ssi", "/etc/inittab.kept")
+    return shared
 
 
 @pytest.fixture

@@ -19,7 +19,8 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 from support.marks import slowly
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 NUMBER = 10777
 INTERRUPTED = 130

@@ -13,8 +13,6 @@ from support.clusters import Cluster
 from support.fifos import Refused
 from support.ipc import CREAT, EXCL, NOWAIT, QUEUE, SEMAPHORES, UNDO, using
 
-pytestmark = pytest.mark.reuses
-
 _keys = itertools.count(0x5510)
 GETVAL, GETNCNT, SETVAL, SEM_STAT = 12, 14, 16, 18
 NOBODY = 65534

@@ -13,8 +13,6 @@ from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
 from support.fifos import Refused
 from support.ipc import NOWAIT, QUEUE, SEMAPHORES, using
 
-pytestmark = pytest.mark.reuses
-
 _keys = itertools.count(0x6610)
 GETVAL, GETNCNT = 12, 14
 
@@ -129,7 +127,6 @@ def test_the_queues_node_dies(trio: Cluster, key: int) -> None:
         assert refused(lambda: one.do("msgget", key, 0)) == "ENOENT"
 
 
-@pytest.mark.long
 def test_the_semaphores_node_dies(trio: Cluster, key: int) -> None:
     with using(trio, 3, 1, 2) as [home, one, two]:
         given = home.do("semget", key, 3)
@@ -215,7 +212,6 @@ def test_a_stream_goes_on_when_its_home_dies(trio: Cluster, key: int) -> None:
         sender.do("rmid", QUEUE, queue)
 
 
-@pytest.mark.long
 def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
     """Leaving has the effect of a death, and no waiting call keeps the node from leaving."""
     with using(trio, 3, 1) as [home, other], using(trio, 2) as [two]:

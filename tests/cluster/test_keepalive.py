@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, kill_daemon, started
+from support.clusters import Cluster, Ssi, kill_daemon
 from support.marks import slowly
+
+OWN_CLUSTER = ()
 
 CONFIGS = "/etc/spawndaemon.d"
 STARTS = "/var/tmp/kept-starts"
@@ -29,11 +31,10 @@ exec -a kept-$1 sleep 1000000
 
 
 @pytest.fixture(scope="module")
-def cluster(ssi: Ssi) -> Iterator[Cluster]:
+def cluster(shared: Cluster) -> Cluster:
     """Three nodes with a program that notices when it runs twice."""
-    with started(ssi, 3) as cluster:
-        write(cluster, "/usr/local/sbin/kept", SERVICE)
-        yield cluster
+    write(shared, "/usr/local/sbin/kept", SERVICE)
+    return shared
 
 
 @pytest.fixture
@@ -183,7 +184,6 @@ def test_the_registering_node_dies_in_any_phase(trio: Cluster, role: str) -> Non
     trio.run(min(trio.status()), "spawndaemon", "-k", "-d", "/usr/local/sbin/kept")
 
 
-@pytest.mark.long
 def test_a_running_process_is_adopted(trio: Cluster) -> None:
     path = configure(trio, "one")
     trio.run(
@@ -235,7 +235,6 @@ def test_a_program_moves_and_then_makes_a_daemon_of_itself(trio: Cluster) -> Non
     assert (slot(trio, "one")["errors"], read(trio, STARTS)) == (0, ["one 0"])
 
 
-@pytest.mark.long
 def test_only_what_floats_is_moved(trio: Cluster) -> None:
     register(trio, "pinned", "-F", "1")
     pid = str(wait_running(trio, "pinned")[1])
@@ -298,7 +297,6 @@ def test_one_that_never_runs_is_given_up(trio: Cluster) -> None:
     wait_until(lambda: slot(trio, "no")["state"] == "down", "and once more")
 
 
-@pytest.mark.long
 def test_one_on_each_node(trio: Cluster) -> None:
     def nodes() -> list[int]:
         return sorted(slot["node"] for slot in slots(trio) if slot["state"] == "ok")
@@ -313,7 +311,6 @@ def test_one_on_each_node(trio: Cluster) -> None:
     assert slots(trio) == []
 
 
-@pytest.mark.long
 def test_a_node_leaves_in_order(trio: Cluster) -> None:
     register(trio, "one", "-F", "3")
     trio.run(1, "clusternode_shutdown", "3")

@@ -5,12 +5,8 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started
-
-pytestmark = pytest.mark.long
 
 FENCED = "fence status 3 receive"
 

@@ -11,10 +11,11 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, kill_daemon, started
+from support.clusters import Cluster, kill_daemon
 from support.marks import slowly
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ("-m", "448")
+
 
 PROGRAM = TOP / "tests/programs/lazy.py"
 MIB = 64
@@ -39,10 +40,9 @@ pkill -CONT -x pager
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Cluster:
     """Three nodes with some memory."""
-    with started(ssi, 3, "-m", "448") as cluster:
-        yield cluster
+    return shared
 
 
 @contextlib.contextmanager

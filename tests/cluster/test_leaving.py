@@ -15,8 +15,6 @@ from support.clusters import Cluster, Ssi, run_in_ramdisk, started
 from support.marks import slowly
 from support.programs import start_with_passing_obstacle
 
-pytestmark = pytest.mark.long
-
 
 @pytest.fixture(scope="module")
 def pair(ssi: Ssi) -> Iterator[Cluster]:

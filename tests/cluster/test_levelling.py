@@ -16,8 +16,9 @@ from support.clusters import CPUS, Cluster, kill_daemon
 from support.marks import slowly
 from support.packages import install_packages
 
+OWN_CLUSTER = ()
+
 pytestmark = [
-    pytest.mark.long,
     pytest.mark.skipif(CPUS != "1", reason="the numbers of jobs are for nodes of one CPU"),
 ]
 

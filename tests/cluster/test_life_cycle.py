@@ -12,8 +12,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, find_porter, kill_daemon, run_in_ramdisk
 from support.families import Parent, move
 
-pytestmark = pytest.mark.reuses
-
 STOPPED, CONTINUED = signal.SIGSTOP << 8 | 0x7F, 0xFFFF
 TIMEOUT_S = 60
 
@@ -328,7 +326,6 @@ def test_a_signal_does_not_interrupt_a_connect_that_need_not_wait(trio: Cluster)
     ],
     ids=["a command starts", "a body closes its output"],
 )
-@pytest.mark.long
 def test_a_new_daemon_has_not_heard_from_its_porter(trio: Cluster, command: str) -> None:
     directory = trio.run(1, "mktemp", "-d", "-p", "/root").strip()
     command = command.format(gate="until [ -e go ]; do sleep 0.1; done")
@@ -360,7 +357,6 @@ kill -9 $0
 """
 
 
-@pytest.mark.long
 def test_bodies_that_end_while_their_home_returns_leave_no_ghost(trio: Cluster) -> None:
     script = "for i in $(seq 30); do setsid onnode 2 sleep 1002 <&- >&- 2>&- & echo $!; done"
     pids = trio.run(1, "sh", "-c", script).split()

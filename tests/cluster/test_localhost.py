@@ -15,8 +15,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon
 from support.marks import slowly
 
-pytestmark = pytest.mark.reuses
-
 PROGRAM = (TOP / "tests/programs/localhost.py").read_text()
 REFUSED = "ConnectionRefusedError"
 

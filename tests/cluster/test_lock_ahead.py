@@ -1,10 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """GFS2 locks files ahead of a pass over their directory (gfs2-lock-ahead.patch)."""
 
-import pytest
-
-pytestmark = pytest.mark.reuses
-
 MAKE = "mkdir $0 && cd $0 && for i in $(seq 100); do echo $1 >$i; done"
 
 # Passes over the first files of a directory, and prints for how many of them it had to wait.

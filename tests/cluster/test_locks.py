@@ -8,8 +8,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster
 
-pytestmark = pytest.mark.reuses
-
 KINDS = ("flock", "posix", "ofd")
 FILE = "/root/locked"
 
@@ -98,7 +96,6 @@ class Holder:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.long
 def test_it_keeps_its_lock(trio: Cluster, kind: str) -> None:
     holder = Holder(trio, kind)
     assert holder.try_there(3, kind) == []

@@ -14,7 +14,7 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
 
 
 def rows(cluster: Cluster, *words: str) -> list[dict[str, Any]]:

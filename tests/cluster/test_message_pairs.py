@@ -12,8 +12,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon, set_fault
 from support.pairs import HEAD, SAID, Pair
 
-pytestmark = pytest.mark.reuses
-
 PROGRAM = TOP / "tests/programs/messages.py"
 OVER = "/root/messages.over"
 

@@ -14,12 +14,14 @@ import pytest
 from ssi.host.paths import TOP
 from ssi.node.migration.criu import criu
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, run_in_ramdisk, set_fault, started
+from support.clusters import Cluster, run_in_ramdisk, set_fault
 from support.families import check_stays
 from support.marks import slowly
 from support.programs import install, render_sleep
 from support.terminal import PASSWORD, Terminal, attached
 from support.worker import working
+
+OWN_CLUSTER = ("-m", "256")
 
 PROMPT = r"root@node1:[^ ]*# "
 
@@ -35,12 +37,11 @@ print("end", flush=True)
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
+def trio(shared: Cluster) -> Cluster:
     """Three nodes; the password has been changed."""
-    with started(ssi, 3, "-m", "256") as cluster:
-        cluster.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
-        cluster.run(1, "sh", "-c", "cat >/root/echo.py", given=ECHO.encode())
-        yield cluster
+    shared.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
+    shared.run(1, "sh", "-c", "cat >/root/echo.py", given=ECHO.encode())
+    return shared
 
 
 @pytest.fixture(scope="module")

@@ -18,8 +18,6 @@ from support.clusters import FIND_DAEMON, Cluster
 from support.deaths import crash_at, die_at
 from support.marks import slowly
 
-pytestmark = pytest.mark.reuses
-
 logger = logging.getLogger(__name__)
 
 PROGRAM = TOP / "tests/programs/moves.py"
@@ -162,7 +160,6 @@ def test_something_dies_and_it_talks_by_tcp(trio: Cluster, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["", *slowly("criu", "cut")], ids=KINDS)
-@pytest.mark.long
 def test_something_dies_around_the_decision(trio: Cluster, kind: str) -> None:
     points = {"departure-dumped", "departure-committed", "arrival-ready"}
     cases = [case for case in list_cases(kind) if case.way == "on" and case.point in points]

@@ -12,8 +12,6 @@ import zstandard
 
 from support.clusters import Cluster, Images, Ssi, started
 
-pytestmark = pytest.mark.long
-
 RELEASE = "etc/ssi-release"
 """The one file that differs: it names the kernel that the ramdisk was made for."""
 

@@ -10,6 +10,8 @@ from support.clusters import Cluster, Ssi, answers, kill_daemon, run_in_ramdisk,
 from support.packages import install_packages
 from support.terminal import PASSWORD, attached
 
+OWN_CLUSTER = ()
+
 NODES = (1, 2, 3)
 FAILED = 32
 
@@ -204,7 +206,6 @@ ExecStart=/bin/sh -c 'echo %H >>/srv/held/starts; sync /srv/held/starts; exec sl
 """
 
 
-@pytest.mark.long
 def test_the_next_node_takes_a_disk_over_before_its_service(trio: Cluster) -> None:
     install_packages(trio, "e2fsprogs")
     sh(trio, 1, "mkdir -p /srv/held; mkfs.ext4 -q /srv/held.img 8M; tune2fs -c1 /srv/held.img")

@@ -10,8 +10,6 @@ from ssi.testing import wait_until
 from support.clusters import FIND_DAEMON, run_in_ramdisk, set_fault
 from support.families import PROGRAM, Parent, check_empty, check_stays, move
 
-pytestmark = pytest.mark.reuses
-
 NICE = """\
 import os, threading
 os.nice(7)

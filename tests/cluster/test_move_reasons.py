@@ -10,8 +10,6 @@ import pytest
 from ssi.testing import wait_until
 from support.talks import read_line
 
-pytestmark = pytest.mark.reuses
-
 HEAD = """\
 import ctypes, os, signal, socket, subprocess, tempfile, threading, time
 libc = ctypes.CDLL(None)

@@ -14,8 +14,6 @@ from support.clusters import FIND_DAEMON, answers, run_in_ramdisk, stop_daemon
 from support.marks import slowly
 from support.programs import install
 
-pytestmark = pytest.mark.reuses
-
 PROGRAM = (TOP / "tests/programs/meanwhile.py").read_text()
 
 PAUSE = """\

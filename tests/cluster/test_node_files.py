@@ -10,6 +10,8 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 
+OWN_CLUSTER = ()
+
 NODES = (1, 2, 3)
 
 

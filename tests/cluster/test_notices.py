@@ -13,7 +13,7 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon, stop_daemon
 from support.packages import install_packages
 
-pytestmark = [pytest.mark.reuses, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 PROGRAM = (TOP / "tests/programs/watcher.py").read_text()
 DIRECTORY = "/root/notices"

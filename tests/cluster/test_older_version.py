@@ -3,19 +3,17 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 
 import pytest
 
 from support.clusters import Cluster, Images, Ssi, make_home
-from support.history import unpack_commit
+from support.history import build_commit, unpack_commit
 from support.person import Person
 
-FORMAT_1 = "75db9b1"
-"""The commit whose clusters and checkpoints every later version opens."""
+COMMITS = ("91dd7fe5", "75db9b1")
+"""The last commit on Linux 7.2, and the first whose clusters every later version opens."""
 
 BUILD_S = 1800
 
@@ -54,24 +52,15 @@ kill $!
 """
 
 
-@pytest.fixture
-def older(person: Person, images: Images) -> Iterator[Ssi]:
+@pytest.fixture(params=COMMITS)
+def older(person: Person, images: Images, request) -> Iterator[Ssi]:
     """`ssi` of a person who uses the older version, and has built its images."""
-    top = person.home / "older"
-    if not unpack_commit(FORMAT_1, top, person.top / ".venv"):
-        pytest.skip(f"the history of this checkout does not reach back to {FORMAT_1}")
-    ssi = Ssi(Person(person.home / "before", top, person.uid), images)
-    (ssi.person.home / "run").mkdir(parents=True)
-    # Not by the person, who gets no new privileges: a user's build needs newuidmap.
-    cache = {"XDG_CACHE_HOME": str(ssi.person.home / "cache")}
-    built = subprocess.run(
-        [top / "bin/ssi", "build", "all"], env=os.environ | cache, capture_output=True,
-        timeout=BUILD_S, check=False,
-    )  # fmt: skip
-    assert built.returncode == 0, built.stderr.decode()
-    if person.uid:
-        subprocess.run(["chown", "-R", str(person.uid), ssi.person.home], check=True)
-    (ssi.person.home / "run").chmod(0o700)
+    commit = request.param
+    top = person.home / commit / "top"
+    if not unpack_commit(commit, top, person.top / ".venv"):
+        pytest.skip(f"the history of this checkout does not reach back to {commit}")
+    ssi = Ssi(Person(top.with_name("before"), top, person.uid), images)
+    make_home(ssi.person, build_commit(commit, top))
     yield ssi
     for cluster in ssi.json("ls"):
         ssi("stop", str(cluster["id"]))
@@ -83,7 +72,7 @@ def test_what_it_has_kept_opens(older: Ssi, person: Person, images: Images) -> N
     older("start", "2")
     counted = Cluster(older, 10001, 2).run(1, "bash", "-c", WRITE).split()[-1]
     older("stop")
-    ssi = Ssi(Person(person.home / "after", person.top, person.uid), images)
+    ssi = Ssi(Person(older.person.home.with_name("after"), person.top, person.uid), images)
     make_home(ssi.person)
     shutil.move(older.person.state, ssi.person.state)
     ssi("start", "2")

@@ -10,10 +10,11 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, started
+from support.clusters import Cluster
 from support.terminal import PASSWORD, Terminal, attached
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 USER = "mole"
 INTERRUPTED = 130
@@ -24,12 +25,11 @@ WAIT = f"echo here; while [ ! -e {GO} ]; do sleep 0.1; done; echo there"
 
 
 @pytest.fixture(scope="module")
-def cluster(ssi: Ssi) -> Iterator[Cluster]:
+def cluster(shared: Cluster) -> Cluster:
     """Three nodes with a normal user."""
-    with started(ssi, 3) as cluster:
-        cluster.run(1, "useradd", "--create-home", "--groups", "audio,video", USER)
-        cluster.run(2, "chpasswd", given=f"root:{PASSWORD}\n".encode())
-        yield cluster
+    shared.run(1, "useradd", "--create-home", "--groups", "audio,video", USER)
+    shared.run(2, "chpasswd", given=f"root:{PASSWORD}\n".encode())
+    return shared
 
 
 @pytest.fixture

@@ -17,8 +17,6 @@ from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.fifos import BRIDGE, PORTS, Actor, Refused, acting
 from support.terminal import PASSWORD, attached
 
-pytestmark = pytest.mark.long
-
 SIZE = 1 << 16
 DISK = "/dev/loop0"
 

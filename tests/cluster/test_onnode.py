@@ -22,6 +22,8 @@ from support.clusters import (
     stop_daemon,
 )
 
+OWN_CLUSTER = ()
+
 
 def bash(cluster: Cluster, node: int, script: str, *, given: bytes | None = None) -> str:
     """Run a script in a shell of `node`; return its output, errors too."""

@@ -13,8 +13,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.terminal import PASSWORD, Terminal, attached
 
-pytestmark = pytest.mark.long
-
 PROMPT = r"root@node1:[^ ]*# "
 
 

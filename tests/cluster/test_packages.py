@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import pwd
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -11,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from ssi.host.paths import TOP
-from support.clusters import Images, Ssi, make_home
+from support.clusters import Images, Ssi, make_home, started
 from support.person import Person
+from support.servers import serving
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -100,3 +102,34 @@ def test_a_git_url_builds_what_the_cache_lacks(person: Person, images: Images) -
     said = start_two(stranger, images)
     assert "building ramdisk" in said
     assert "building kernel" not in said
+
+
+@pytest.mark.usefixtures("packages")
+def test_a_git_url_takes_all_images_of_the_checkout(person: Person, images: Images) -> None:
+    stranger = make_stranger(person, "follower", "venv")
+    make_home(stranger)
+    install_by_pip(stranger, f"git+file://{TOP}")
+    assert "building" not in start_two(stranger, images)
+
+
+def test_supplied_images_spare_a_git_url_the_build(person, images, packages, monkeypatch):
+    stranger = make_stranger(person, "supplied", "venv")
+    install_by_pip(stranger, f"git+file://{TOP}")
+    with serving(packages / "images") as url:
+        monkeypatch.setattr(Stranger, "environment", {**stranger.environment, "SSI_IMAGES": url})
+        said = start_two(stranger, images)
+    assert re.findall(r"building (\w+)", said) == ["userland", "root"]
+
+
+def test_the_images_come_with_their_sources(packages):
+    subprocess.run(
+        ["sha256sum", "--quiet", "-c", "SHA256SUMS"], cwd=packages / "images", check=True
+    )
+    names = "linux-source-*.deb", "ssi-*.tar.gz", "busybox_*.orig.*", "criu_*.dsc", "glibc_*.dsc"
+    assert not [name for name in names if not any(packages.glob(f"images/sources/{name}"))]
+
+
+def test_gdb_knows_the_kernels_types(packages, builder):  # noqa: ARG001 - has compiled the types
+    with started(builder, 1):
+        said = builder("gdb", "1", "--", "-batch", "-ex", "p init_task.comm")
+    assert '= "swapper' in said

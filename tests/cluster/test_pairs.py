@@ -10,8 +10,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon, set_fault
 from support.pairs import HEAD, SAID, Pair
 
-pytestmark = pytest.mark.reuses
-
 PROGRAM = TOP / "tests/programs/pairs.py"
 
 IS_A_SOCKET = """

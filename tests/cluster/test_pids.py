@@ -11,7 +11,8 @@ from ssi.testing import wait_until
 from support.clusters import Cluster
 from support.programs import install
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 RANGE = 1 << 15
 

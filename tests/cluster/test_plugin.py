@@ -108,7 +108,6 @@ def test_an_interrupted_pytest_leaves_nothing(stranger, number, sign):
     assert number == signal.SIGKILL or stranger.json("ls", "--all") == []
 
 
-@pytest.mark.long
 def test_a_projects_root_is_prepared_once_and_then_kept(stranger):
     (project := stranger.person.home / "project").mkdir()
     (project / "ssi.toml").write_text('nodes = 1\nsetup = "setup"\nvolumes = [".:/src:ro"]\n')
@@ -127,7 +126,6 @@ def test_a_projects_root_is_prepared_once_and_then_kept(stranger):
     stranger("clean", "--kept")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(1200)
 def test_the_example_with_etcd(stranger):
     shutil.copytree(TOP / "examples/etcd", stranger.person.home / "etcd")

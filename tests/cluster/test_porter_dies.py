@@ -14,8 +14,6 @@ from support import ipc, queues
 from support.clusters import FIND_PORTER, Cluster, find_porter, run_in_ramdisk, set_fault
 from support.fifos import Doing, Refused, acting
 
-pytestmark = pytest.mark.reuses
-
 
 def kill_porter(cluster: Cluster, node: int) -> None:
     """Kill a node's porter, and wait for the next porter."""

@@ -18,8 +18,6 @@ from support.clusters import Cluster, answers, kill_daemon, stop_daemon
 from support.fifos import Doing, Refused
 from support.queues import CREAT, EXCL, RDWR, using
 
-pytestmark = pytest.mark.reuses
-
 _names = (f"/faulty{n}" for n in itertools.count())
 MAKE = CREAT | RDWR
 FROM_QUEUE = -3
@@ -117,7 +115,6 @@ def test_daemons_are_killed_while_it_flows(shared: Cluster, name: str) -> None:
         assert refused(lambda: home.do("open", name)) == "ENOENT"
 
 
-@pytest.mark.long
 def test_a_queue_outlives_its_node(shared: Cluster, name: str) -> None:
     """The queue outlives its heir, too, with every change that the two nodes had acknowledged."""
     removed, mine = name + "removed", name + "mine"

@@ -15,8 +15,6 @@ from support.clusters import Cluster
 from support.fifos import Refused
 from support.queues import CREAT, EXCL, NONBLOCK, RDONLY, RDWR, WRITE, using
 
-pytestmark = pytest.mark.reuses
-
 _names = (f"/queue{n}" for n in itertools.count())
 NOBODY = 65534
 MAKE = CREAT | RDWR

@@ -14,8 +14,6 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import CPUS, Cluster, kill_daemon
 
-pytestmark = pytest.mark.reuses
-
 ALICE, BOB = 1001, 1002
 
 # The target: a process of Alice's, with a file of the root open, a thread, and a secret.

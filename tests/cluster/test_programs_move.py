@@ -16,8 +16,6 @@ from support.programs import install
 from support.terminal import PASSWORD, Terminal, attached
 from support.worker import Worker, working
 
-pytestmark = pytest.mark.long
-
 WAYS = (2, 3, 1, 2, 3, 1, 3, 2, 3, 1)
 PROMPT = r"root@node1:[^ ]*# "
 

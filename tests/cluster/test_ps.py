@@ -5,14 +5,12 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from ssi.common.tools import BIN
 from ssi.testing import wait_until
 from support.clusters import Cluster, Result, kill_daemon
 from support.programs import render_sleep
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
 
 
 def table(cluster: Cluster) -> dict[int, dict[str, Any]]:

@@ -144,7 +144,6 @@ until [ -e /root/go ]; do sleep 0.1; done; echo >/run/ssi/fault.reached
 """
 
 
-@pytest.mark.long
 def test_a_client_that_gives_up_during_a_move_leaves_no_half_open_connection(ssi: Ssi) -> None:
     """passt gives up after 10 s. Its next connection from the same port would be reset."""
     published, own = ("127.0.0.1", free_port()), ("127.0.0.1", free_port())

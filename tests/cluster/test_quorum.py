@@ -16,6 +16,8 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 from support.person import Person
 
+OWN_CLUSTER = ()
+
 
 def rings(cluster: Cluster) -> dict[int, list[int]]:
     return {node: state["ring"] for node, state in cluster.status().items()}

@@ -23,7 +23,7 @@ from support.tree import find_tool
 pytestmark = pytest.mark.timeout(900)
 
 SUITES = "bookworm", "forky"
-LONG = [pytest.param(name, marks=pytest.mark.long) for name in ("bookworm", "centos7")]
+
 LACKS = {
     "bookworm": {"python3"}, "forky": {"python3"},
     "layered": {"login", "bash", "python3", "hooks"},
@@ -48,7 +48,9 @@ SCRIPT = """\
 """
 
 
-@pytest.fixture(scope="module", params=["layered", *LONG, *slowly("forky", "musl", "centos6")])
+@pytest.fixture(
+    scope="module", params=["layered", "bookworm", "centos7", *slowly("forky", "musl", "centos6")]
+)
 def kind(request):
     if request.param.startswith("centos") and not shutil.which("micromamba"):
         pytest.skip("micromamba fetches CentOS's C library from conda-forge: install it")

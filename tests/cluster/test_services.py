@@ -12,8 +12,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.packages import install_packages
 
-pytestmark = pytest.mark.long
-
 ONCE = {"cron", "mosquitto", "nginx", "redis-server", "webhook"}
 
 JOB = "* * * * * root date >>/root/job\n"

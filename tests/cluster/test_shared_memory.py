@@ -13,8 +13,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, kill_daemon, started
 from support.marks import slowly
 
-pytestmark = pytest.mark.reuses
-
 PROGRAM = (TOP / "tests/programs/semaphores.py").read_text()
 ROUNDS = "40"
 

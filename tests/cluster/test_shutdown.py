@@ -13,8 +13,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, started
 from support.terminal import PASSWORD, attached
 
-pytestmark = pytest.mark.long
-
 DOWN_S = 90
 
 

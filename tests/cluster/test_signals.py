@@ -12,8 +12,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, answers, kill_daemon, stop_daemon
 from support.programs import render_sleep
 
-pytestmark = pytest.mark.reuses
-
 # The target: prints each signal that comes, with its sender and value.
 TARGET = """\
 import os, signal, sys, threading
@@ -109,7 +107,6 @@ def test_a_signal_tells_who_sent_it(trio: Cluster, alices: Target) -> None:
         assert alices.next_line() == f"{int(signal.SIGRTMIN)} {sender} {ALICE}\n"
 
 
-@pytest.mark.long
 def test_who_may_send_is_the_kernels_rule(trio: Cluster) -> None:
     """The same matrix on the process's own node, where the kernel judges, and from another."""
     for owners in ((ROOT,) * 3, (ALICE,) * 3, (ALICE, ROOT, ROOT), (ROOT, ALICE, ALICE)):

@@ -18,6 +18,8 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, Ssi, run_in_ramdisk, started, stop_corosync
 from support.journal import check_records, start_writers, wait_for_records
 
+OWN_CLUSTER = ()
+
 STILL_S = 10
 WRITE = "echo x >>/root/silence; sync /root/silence"
 
@@ -68,7 +70,6 @@ print("heard", flush=True)
 """
 
 
-@pytest.mark.long
 def test_a_node_joins_while_the_others_give_up_a_dead_node(trio: Cluster) -> None:
     """Node 4 starts its corosync amid joins that name node 3 as failed."""
     trio.crash(3)
@@ -114,7 +115,6 @@ while time.monotonic() < end:
 """
 
 
-@pytest.mark.long
 def test_a_flood_of_packets_costs_no_node(trio: Cluster) -> None:
     before = {node: state["pid"] for node, state in trio.status().items()}
     trio.run(3, "python3", "-c", RECEIVES, FLOODS)
@@ -151,7 +151,6 @@ def test_unread_datagrams_leave_room_for_the_ring(trio: Cluster) -> None:
     assert dict(zip(names.split(), counts.split(), strict=True))["MemErrors"] == "0"
 
 
-@pytest.mark.long
 def test_a_node_that_only_sends_takes_no_other_node_along(trio: Cluster) -> None:
     before = {node: state["pid"] for node, state in trio.status().items() if node != 3}
     with hoarding(trio, 3):
@@ -238,7 +237,6 @@ def test_a_node_that_stands_still_for_too_long_is_killed(trio: Cluster) -> None:
     trio.run(1, "sh", "-c", WRITE)
 
 
-@pytest.mark.long
 def test_confirmed_deaths_reform_the_ring_without_a_timeout(ssi: Ssi) -> None:
     """The lowest node dies, and then all but one."""
     with started(ssi, 1, "--token", "60000") as cluster:

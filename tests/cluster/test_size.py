@@ -15,8 +15,6 @@ from ssi.testing import wait_until
 from support.clusters import run_in_ramdisk, started
 from support.tree import find_tool
 
-pytestmark = pytest.mark.long
-
 LAST = FEW + 2
 
 ADD_JOURNALS = """

@@ -4,6 +4,7 @@
 import pytest
 
 from support.clusters import started
+from support.marks import slowly
 
 # Each number is in the second file only after it is on the first file's disk.
 COUNT = """
@@ -18,7 +19,7 @@ for number in itertools.count():
 
 @pytest.mark.parametrize(
     "option",
-    ["-m200", *(pytest.param(one, marks=pytest.mark.long) for one in ("--disks=2", "--guarded"))],
+    ["-m200", *slowly("--disks=2", "--guarded")],
 )
 def test_a_snapshot_of_a_running_cluster_has_one_moment_of_all_disks(builder, option):
     with started(builder, 2, "--data=64M", "--cpus=1", option) as cluster:

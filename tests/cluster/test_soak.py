@@ -38,6 +38,7 @@ def cluster(ssi):
             yield cluster
 
 
+@pytest.mark.short
 @pytest.mark.timeout(60 * SETTINGS.minutes + 3 * FOR_EVER_S)
 def test_soak(cluster):
     with (cluster.logs / "soak-history").open("w") as file:

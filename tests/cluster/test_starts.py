@@ -11,8 +11,6 @@ import pytest
 from support.clusters import run_in_ramdisk
 from support.families import move
 
-pytestmark = pytest.mark.reuses
-
 # The lease holds up the script's execution until the standard input ends.
 LEASES = """
 import fcntl, os, signal, sys

@@ -16,8 +16,6 @@ from support.clusters import Cluster, kill_daemon, set_fault
 from support.families import PROGRAM, Parent, check_empty, check_stays, move
 from support.pairs import HEAD, Pair
 
-pytestmark = pytest.mark.reuses
-
 PAIRS = TOP / "tests/programs/pairs.py"
 
 IMAGES = ["pstree.img", "pagemap-*.img"]

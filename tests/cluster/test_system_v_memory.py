@@ -14,8 +14,6 @@ from support.clusters import Cluster, kill_daemon
 from support.fifos import Refused
 from support.ipc import CREAT, EXCL, MEMORY, IpcActor, using
 
-pytestmark = pytest.mark.reuses
-
 _keys = itertools.count(0x7710)
 RDONLY = 0o10000
 LOCK = 11
@@ -296,7 +294,6 @@ def test_its_home_dies(trio: Cluster, key: int) -> None:
             assert refused(lambda: two.do("shmget", key, 4096, 0)) == "ENOENT"
 
 
-@pytest.mark.long
 def test_another_node_dies(trio: Cluster, key: int) -> None:
     with using(trio, 1, 3) as [home, other]:
         memory = home.do("shmget", key, 4096)
@@ -310,7 +307,6 @@ def test_another_node_dies(trio: Cluster, key: int) -> None:
         wait_until(lambda: not list_files(trio), "it is gone")
 
 
-@pytest.mark.long
 def test_a_home_leaves_in_order(trio: Cluster, key: int) -> None:
     with using(trio, 3) as [home], using(trio, 2) as [two]:
         memory = home.do("shmget", key, 4096)

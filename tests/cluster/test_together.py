@@ -9,8 +9,6 @@ import pytest
 
 from support.clusters import Cluster
 
-pytestmark = pytest.mark.reuses
-
 COUNT = 150
 
 

@@ -7,8 +7,6 @@ import pytest
 
 from support.clusters import Cluster
 
-pytestmark = pytest.mark.reuses
-
 WORK = """
 import os, resource, signal, sys, time
 from ssi.api import migrate

@@ -11,19 +11,19 @@ from collections.abc import Iterator
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, answers, kill_daemon, started
+from support.clusters import Cluster, answers, kill_daemon
 from support.monitors import Display, start_sleeper
 from support.talks import read_line
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    with started(ssi, 3) as cluster:
-        yield cluster
+def trio(shared: Cluster) -> Cluster:
+    return shared
 
 
 @contextlib.contextmanager

@@ -10,6 +10,8 @@ import pytest
 from ssi.testing import wait_until
 from support.clusters import Cluster, Result, answers, kill_daemon
 
+OWN_CLUSTER = ()
+
 SLEEP = "ExecStart=/bin/sleep infinity"
 AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
 
@@ -324,7 +326,6 @@ def test_a_client_of_a_socket_starts_its_service(trio: Cluster) -> None:
     assert trio.try_run(3, "nc", "-z", "node1", "7007").status == 1
 
 
-@pytest.mark.long
 def test_the_next_node_goes_on_with_orders_and_timers(trio: Cluster) -> None:
     for name in "started", "stopped":
         write_unit(trio, f"{name}.service", SLEEP)
@@ -346,7 +347,6 @@ def test_the_next_node_goes_on_with_orders_and_timers(trio: Cluster) -> None:
     assert read(trio, "/tmp/once") == ["node1"]
 
 
-@pytest.mark.long
 def test_a_service_that_has_moved_comes_back_once(trio: Cluster) -> None:
     def find() -> list[str]:
         return trio.try_run(heir, "pgrep", "-xf", "/bin/sleep 1000010").out.split()

@@ -19,8 +19,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon, run_in_ramdisk
 from support.fifos import Actor, Doing, Refused, acting
 
-pytestmark = pytest.mark.reuses
-
 PAIRS = [(1, 1), (1, 2), (2, 1)]
 """Where the server is, and the client: on one node it is the kernel's own affair."""
 
@@ -506,7 +504,6 @@ def count_fds(cluster: Cluster, node: int) -> int:
     return max(map(int, cluster.try_run(node, "sh", "-c", COUNT_FDS, ramdisk=True).out.split()))
 
 
-@pytest.mark.long
 def test_what_led_to_and_from_sockets_that_are_closed_ends(
     shared: Cluster, apart: tuple[Actor, Actor], path: str
 ) -> None:
@@ -591,7 +588,6 @@ def fails(doing: Doing) -> int:
     return caught.value.number
 
 
-@pytest.mark.long
 def test_the_clients_node_dies(trio: Cluster, path: str) -> None:
     with acting(trio, 1, 3) as [server, client]:
         listening = server.do("bind", path, "stream", 0)

@@ -17,8 +17,6 @@ from ssi.testing import wait_until
 from support.clusters import Cluster, kill_daemon
 from support.fifos import Actor, Refused, acting
 
-pytestmark = pytest.mark.reuses
-
 _numbers = itertools.count(1)
 MANY = 12
 PASSED = 60

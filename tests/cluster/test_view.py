@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-import pytest
-
 from ssi.testing import wait_until
 from support.clusters import Cluster
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
 
 
 def views(cluster: Cluster) -> set[tuple[int, tuple[int, ...], int]]:

@@ -18,11 +18,12 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import Cluster, Ssi, started
+from support.clusters import Cluster
 from support.monitors import browsing, serving_web, start_sleeper
 from support.tree import find_tool
 
-pytestmark = pytest.mark.long
+OWN_CLUSTER = ()
+
 
 WITHIN_MS = 60_000
 
@@ -42,9 +43,8 @@ POST = """async (body) =>
 
 
 @pytest.fixture(scope="module")
-def trio(ssi: Ssi) -> Iterator[Cluster]:
-    with started(ssi, 3) as cluster:
-        yield cluster
+def trio(shared: Cluster) -> Cluster:
+    return shared
 
 
 @pytest.fixture(scope="module")

@@ -17,6 +17,8 @@ import pytest
 from ssi.host.disk import copy_disk
 from support.clusters import Cluster, Result, Ssi, started
 
+OWN_CLUSTER = ()
+
 SUPERBLOCK = 64 * 1024
 GFS2 = b"\x01\x16\x19\x70"
 ZSTD = b"\x28\xb5\x2f\xfd"

@@ -52,14 +52,13 @@ def copy_images(images: Images, directory: Path) -> Images:
     return copies
 
 
-def make_home(person: Person) -> None:
+def make_home(person: Person, built: Path | None = None) -> None:
     """Make a home in which all images count as built by `person`."""
     cache = person.home / "cache/ssi/images"
     cache.mkdir(parents=True)
     (person.home / "run").mkdir(mode=0o700)
-    images = [
-        path for path in cache_dir().glob("images/*") if path.name not in {"machine", "samples"}
-    ]
+    built = built or cache_dir() / "images"
+    images = [path for path in built.iterdir() if path.name not in {"machine", "samples"}]
     subprocess.run(["cp", "-a", "--sparse=always", *images, cache], check=True)
     if person.uid:
         subprocess.run(["chown", "-R", str(person.uid), person.home], check=True)

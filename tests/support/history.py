@@ -3,10 +3,23 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from pathlib import Path
 
-from ssi.host.paths import TOP
+from ssi.host.build.apt import unpack_deb
+from ssi.host.build.options import Report
+from ssi.host.build.plan import remove
+from ssi.host.build.releases import SOURCE, fetch_release
+from ssi.host.build.series import Release
+from ssi.host.paths import TOP, cache_dir
+
+THEIR_LINUX = Release(
+    "7.2.13-1",
+    "20261030T120000Z",
+    {SOURCE: "30a8c5fc63f9028a62e6d7b3f7f43bee67425dbce2a05fceba83f9b87c92083d"},
+)
+"""By themselves, the older versions would take the mirror's newest Linux, and fail."""
 
 
 def unpack_commit(commit: str, top: Path, venv: Path) -> bool:
@@ -18,3 +31,19 @@ def unpack_commit(commit: str, top: Path, venv: Path) -> bool:
     subprocess.run(["tar", "-xC", top], input=archive.stdout, check=True)
     (top / ".venv").symlink_to(venv)
     return True
+
+
+def build_commit(commit: str, top: Path) -> Path:
+    """Return the directory of images that the commit in `top` has built; the cache keeps them."""
+    home = cache_dir() / "older" / commit
+    images = home / "ssi/images"
+    if not (images / "root/trixie/root.img.inputs.json").exists():
+        deb = fetch_release(SOURCE, THEIR_LINUX, Report())
+        assert deb, f"Linux {THEIR_LINUX.version} is not to be had: set SSI_ARCHIVE"
+        unpack_deb(deb, home / "linux")
+        [tarball] = home.glob("linux/usr/src/linux-source-*")
+        argv = [top / "bin/ssi", "build", "all", "--source", tarball]
+        subprocess.run(argv, env={**os.environ, "XDG_CACHE_HOME": str(home)}, check=True)
+        remove(home / "linux")
+        remove(home / "ssi/work")
+    return images

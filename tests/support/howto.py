@@ -11,8 +11,10 @@ from pathlib import Path
 from ssi.host.paths import TOP
 
 GUIDES = ("processes", "files", "ipc", "network", "services", "nodes", "administration", "images")
-PAGES = (TOP / "docs/tutorial.md", *(TOP / f"docs/guide/{name}.md" for name in GUIDES))
-"""Typed in this order on the tutorial's cluster; administration.md ends by deleting it."""
+"""Typed in this order on one cluster; administration.md ends by deleting it."""
+
+TUTORIAL = TOP / "docs/tutorial.md"
+PAGES = (TUTORIAL, *(TOP / f"docs/guide/{name}.md" for name in GUIDES))
 
 SOFTWARE = TOP / "docs/guide/software.md"
 """Starts a cluster of its own."""

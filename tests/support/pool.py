@@ -6,6 +6,8 @@ from __future__ import annotations
 import contextlib
 
 from support.clusters import started
+from support.marks import is_short
+from support.prepared import copy_prepared
 
 ROOMY = ("-m", "256")
 NODES = (1, 2, 3)
@@ -26,23 +28,35 @@ ipcrm --all
 """The kernel's threads, the daemons and their helpers stay."""
 
 
-class Reused:
+def uses_pool(items):
+    """Return whether these tests of one file run on the pool's cluster.
+
+    A file with OWN_CLUSTER, the options of `ssi start`, has tests that leave other traces. Its
+    short tests do not, so by themselves they use the pool.
+    """
+    if not any("shared" in item.fixturenames for item in items):
+        return False
+    return not hasattr(items[0].module, "OWN_CLUSTER") or all(map(is_short, items))
+
+
+class Pool:
+    """A worker's cluster, on the prepared root."""
+
     def __init__(self, ssi):
         self._ssi = ssi
         self._stack = contextlib.ExitStack()
         self._cluster = None
-        self._failures = 0
 
-    def take(self, failures):
-        """Return the cluster; a new cluster if the count of failed tests has grown."""
+    def take(self):
         cluster, self._cluster = self._cluster, None
-        if cluster and failures == self._failures:
+        if cluster:
             _tidy(cluster)
         else:
             self.close()
-            cluster = self._stack.enter_context(started(self._ssi, len(NODES), *ROOMY))
+            options = *ROOMY, "-r", str(copy_prepared(self._ssi.images.root.parent))
+            cluster = self._stack.enter_context(started(self._ssi, len(NODES), *options))
             cluster.run(1, "touch", MARK)
-        self._cluster, self._failures = cluster, failures
+        self._cluster = cluster
         return cluster
 
     def close(self):

@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""`make test-all`: runs the parts of tests/parts.toml, except the files that have passed."""
+
+from __future__ import annotations
+
+import argparse
+import dataclasses
+import os
+import subprocess
+import sys
+import tomllib
+
+from ssi.host.packages import LIST
+from ssi.host.paths import TOP
+from support.results import ask_git, name_commit, read_results, write_durations
+
+RESULTS = TOP / "build/test-results"
+OF_MAKE = {"PYTHONPATH", "MAKEFLAGS"}
+"""These variables are for this script, and not for the tests."""
+
+
+@dataclasses.dataclass
+class Part:
+    name: str
+    files: list[str]
+    alone: bool = False
+    root: bool = False
+    machines: bool = False
+
+
+def read_parts():
+    """Return the parts. A file belongs to the first part that has a pattern for it."""
+    left = sorted(TOP.glob("tests/**/test_*.py"))
+    parts = []
+    for name, table in tomllib.loads((TOP / "tests/parts.toml").read_text()).items():
+        patterns = table.pop("files").split()
+        matched = {path for one in patterns for path in TOP.glob(f"tests/{one}.py")}
+        files = [str(path.relative_to(TOP)) for path in left if path in matched]
+        left = [path for path in left if path not in matched]
+        parts.append(Part(name, files, **table))
+    return parts
+
+
+def list_commits(since):
+    """Return the commits on which a pass counts: this one, and all from `since` on."""
+    if not since:
+        return {name_commit()}
+    if not (first := ask_git("rev-parse", "--quiet", "--verify", f"{since}^{{commit}}")):
+        sys.exit(f"SINCE={since} is no commit")
+    later = ask_git("rev-list", f"{first}..HEAD").split()
+    return {name_commit(), *(commit[:8] for commit in (first, *later))}
+
+
+def list_open(part, results, commits):
+    """Return the part's files that have not passed on one of `commits`."""
+    passed = {
+        file for file, one in results.items() if not one["failed"] and one["commit"] in commits
+    }
+    return [file for file in part.files if file not in passed]
+
+
+def describe(part, results):
+    known = [results[file] for file in part.files if file in results]
+    if not known:
+        return "not run"
+    if failed := [one for one in known if one["failed"]]:
+        return "FAILED: " + ", ".join(f"{one['file']} on {one['commit']}" for one in failed)
+    commits = ", ".join(sorted({one["commit"] for one in known}))
+    if len(known) < len(part.files):
+        return f"unfinished: {len(known)} of {len(part.files)} files have passed on {commits}"
+    skipped = sum(len(one["skipped"]) for one in known)
+    passed = sum(len(one["seconds"]) for one in known) - skipped
+    return f"passed on {commits}: {passed} tests" + (f", and {skipped} skipped" if skipped else "")
+
+
+def run_part(part, files, workers):
+    """Run these files of the part; return whether all have passed."""
+    print(f"\nPart {part.name}: {len(files)} of {len(part.files)} files", flush=True)
+    if part.root and os.getuid() != 0:
+        print(f"The part needs root: sudo make test-all PART={part.name}")
+        return False
+    options = [f"--results={RESULTS}"]
+    if part.machines:
+        subprocess.run([TOP / "tools/install-packages", LIST, "machines"], check=True)
+        options.append("--exitfirst")  # each test needs the machines as the test before left them
+    elif not part.alone:
+        options += [f"-n{min(workers, len(files))}", "--dist=loadfile", "--no-loadscope-reorder"]
+    environment = {name: value for name, value in os.environ.items() if name not in OF_MAKE}
+    argv = [sys.executable, "-P", "-m", "pytest", *options, *files]
+    return subprocess.call(argv, cwd=TOP, env=environment) == 0
+
+
+def run_parts(parts, commits, workers):
+    has_passed = True
+    for part in parts:
+        if files := list_open(part, read_results(RESULTS), commits):
+            has_passed &= run_part(part, files, workers)
+    return has_passed
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("action", choices=("run", "status", "durations"))
+    parser.add_argument("names", nargs="*")
+    parser.add_argument("--workers", type=int, default=1)
+    parser.add_argument("--since", default="")
+    args = parser.parse_intermixed_args()
+    parts = {part.name: part for part in read_parts()}
+    if unknown := set(args.names) - parts.keys():
+        sys.exit(f"no part is called {min(unknown)}; the parts are: {', '.join(parts)}")
+    status = 0
+    if args.action == "durations":
+        write_durations(read_results(RESULTS))
+    elif args.action == "run":
+        chosen = [parts[name] for name in args.names or parts]
+        try:
+            status = 0 if run_parts(chosen, list_commits(args.since), args.workers) else 1
+        except KeyboardInterrupt:
+            status = 130
+    print(f"\nThis is {name_commit()}.")
+    for part in parts.values():
+        print(f"{part.name:16} {describe(part, read_results(RESULTS))}")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())
