@@ -24,12 +24,11 @@ from ssi.host.build.artifacts import list_own
 from ssi.host.build.command import Command, find_tool, run
 from ssi.host.build.cpio import read_archive
 from ssi.host.build.digest import list_files, sum_file
+from ssi.host.build.kernel import find_source
 from ssi.host.build.mirrors import find_mirror, find_security, parse_stanza
 from ssi.host.build.options import SUITE, BuildOptions, Report
 from ssi.host.build.plan import Artifact, ensure, explain_stale, make_work_dir, staged
-from ssi.host.build.releases import SOURCE, offer_packages
-from ssi.host.build.remembered import VIRTUAL, recall_source
-from ssi.host.build.series import parse_version
+from ssi.host.build.shipped import PACKAGE
 from ssi.host.build.supplied import SUMS, SYMBOLS, name_image
 from ssi.host.build.userland import userland_artifact
 from ssi.host.paths import TOP
@@ -118,16 +117,14 @@ def copy_debians(
 
 def copy_linux(kernel: Artifact, target: Path, report: Report) -> None:
     """Copy the sources from which the kernel was built."""
-    if source := recall_source(VIRTUAL):
-        name = name_image(kernel).replace(".zst", ".tar.gz")
-        run(Command(["tar", "-czhf", target / name, "--exclude-vcs", source.name], source.parent))
-        return
-    version = parse_version(run(Command([kernel.path, "--version"])))
-    for origin in offer_packages(SOURCE, report):
-        if parse_version(origin.path.stem.partition("_")[2]) == version:
-            shutil.copy(origin.path, target)
-            return
-    raise BuildError("the kernel is of other sources: run `ssi build kernel --force`")
+    source = find_source(kernel.path, report)
+    name = name_image(kernel).removesuffix(".zst")
+    if source.is_dir():
+        run(Command(["tar", "-czf", target / f"{name}.tar.gz", "--exclude-vcs", "."], source))
+    else:
+        shutil.copy(
+            source, target / (source.name if source.suffix == ".deb" else f"{name}-{source.name}")
+        )
 
 
 def copy_ours(target: Path) -> None:
@@ -160,6 +157,10 @@ def write_images(target: Path) -> None:
     for artifact in list_own():
         if reason := explain_stale(artifact):
             raise BuildError(f"{artifact.name}: {reason}: run `ssi build all`")
+        if PACKAGE in artifact.inputs:  # the versions of its Debian packages are unknown
+            raise BuildError(
+                f"another host has built {artifact.path}: delete it, and unset SSI_IMAGES"
+            )
         compress(artifact.path, target / name_image(artifact))
         if (symbols := name_symbols(artifact.path)).exists():
             compress(symbols, target / name_image(artifact, SYMBOLS))

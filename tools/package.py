@@ -110,6 +110,8 @@ def make_wheel(work: Path, *, symbols: bool) -> Path:
         with building() as report:
             add_types(built.kernel, report)
         path = name_symbols(built.kernel)
+        if not path.exists():
+            sys.exit("the kernel came without symbols: run `ssi build kernel --force`")
         (shipped / f"{path.name}.zst").write_bytes(zstandard.compress(path.read_bytes(), 9))
     subprocess.run(["strip", "-o", shipped / "switch", native.program("switch")], check=True)
     with tarfile.open(shipped / "virtiofsd.tar", "w") as tar:

@@ -65,7 +65,7 @@ def run(args: argparse.Namespace) -> int:
     argv = ["gdb", "-q", "-e", str(kernel), "-s", str(symbols_of(kernel)), "-x", str(SCRIPT)]
     if args.sources:
         with building() as report:
-            argv += ["-d", str(fetch_sources(report))]
+            argv += ["-d", str(fetch_sources(kernel, report))]
     argv += ["-ex", f"attach {pid}", *args.words[args.words[:1] == ["--"] :]]
     with connect(place.control) as control:
         control.sendall(wire.encode(Steer(args.node).dump()))

@@ -11,6 +11,7 @@ from ssi.common.wire import Value
 from ssi.host.build.mirrors import read_acquire_options
 
 VARIABLES = frozenset({"http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"})
+OWN = "localhost,127.0.0.1,node1"
 
 LOOPBACK = re.compile(r"(\w+://)?([^/]*@)?(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1])([:/]|$)", re.I)
 
@@ -38,7 +39,7 @@ def choose_proxies(apt_lines: Iterable[str], environment: Mapping[str, str]) -> 
         name, _, value = line.partition(" ")
         if LOOPBACK.match(value.strip('";')) or name.lower().endswith("detect"):
             dropped.append(name)
-        else:
+        elif not value.startswith('"/'):  # a file of the host, such as CAInfo
             settings += f"{line}\n"
     for name, value in environment.items():
         if name.lower() not in VARIABLES:
@@ -47,6 +48,9 @@ def choose_proxies(apt_lines: Iterable[str], environment: Mapping[str, str]) -> 
             dropped.append(name)
         else:
             variables[name] = value
+    if variables:  # a set-up script may ask its own servers
+        given = variables.get("no_proxy") or variables.get("NO_PROXY")
+        variables["no_proxy"] = f"{given},{OWN}" if given else OWN
     note = f"nodes cannot use a proxy that only the host reaches: {', '.join(dropped)} left out"
     return Proxies({**variables, "SSI_APT_SETTINGS": settings}, note if dropped else "")
 

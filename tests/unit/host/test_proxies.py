@@ -17,7 +17,8 @@ def test_a_proxy_on_the_loopback_is_left_out(proxy):
 
 def test_other_proxies_are_passed_on():
     line = 'Acquire::http::Proxy "http://localhost.example:3142";'
-    variables = {"HTTPS_PROXY": "http://proxy.example", "no_proxy": "localhost"}
+    variables = {"HTTPS_PROXY": "http://proxy.example", "NO_PROXY": "near"}
     chosen = choose_proxies([line], {**variables, "HOME": "/"})
+    variables["no_proxy"] = "near,localhost,127.0.0.1,node1"
     assert chosen.environment == {**variables, "SSI_APT_SETTINGS": f"{line}\n"}
     assert not chosen.note

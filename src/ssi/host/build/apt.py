@@ -62,14 +62,23 @@ def explain_failure(error: BuildError) -> str:
     return " ".join((found[1] if found else str(error)).split())
 
 
+def _copy_files(text: str) -> str:
+    """Return a URI or a line of sources with `copy:` for `file:`, by which apt only makes links."""
+    return re.sub(r"(?<!\S)file:", "copy:", text)
+
+
 def download_file(uri: str, sha256: str, target: Path, options: Sequence[str]) -> None:
     """Download a known file with the host's proxies and logins; no Release file is needed."""
     require_tools("apt-get")
     with staged(target) as partial:
-        # For `file:`, apt would only make a link.
-        words = "download-file", re.sub("^file:", "copy:", uri), partial, f"SHA256:{sha256}"
+        words = "download-file", _copy_files(uri), partial, f"SHA256:{sha256}"
+        argv = HELPER, "-qq", "-oAPT::Sandbox::User=root", *words
         try:
-            run(Command([HELPER, "-qq", "-oAPT::Sandbox::User=root", *options, *words]))
+            run(Command([*argv, *options]))
+        except BuildError:
+            if not (partial.exists() and partial.stat().st_size):
+                raise
+            run(Command([*argv, *PATIENT]))  # the server is there, and only slow
         finally:
             Path(f"{partial}.FAILED").unlink(missing_ok=True)
 
@@ -101,7 +110,7 @@ class Apt:
     def _render_line(self, mirror: Mirror, suite: str, kind: str) -> str:
         key_file = self._directory / f"{suite}.asc"
         key_file.write_text(mirror.key)
-        return kind + mirror.line(suite, key_file).removeprefix("deb")
+        return kind + _copy_files(mirror.line(suite, key_file)).removeprefix("deb")
 
     def _fetch_lists(self, line: str, options: Sequence[str], report: Report) -> None:
         trial = self._directory / "trial.list"
@@ -120,6 +129,7 @@ class Apt:
     def update(self, suites: Sequence[str], report: Report, kind: str = "deb") -> None:
         """Fetch the lists of `suites`. The first suite is needed; the others may be missing."""
         self._configure()
+        before = self.sources.read_text().splitlines() if self.sources.exists() else []
         lines: list[str] = []
         for suite in suites:
             mirror = self._security if suite.endswith("-security") else self._mirror
@@ -132,9 +142,11 @@ class Apt:
                 if not lines:
                     self._do_without_mirror(suite, kind, error, report)
                     return
-                report.note(f"warning: {suite} is left out: {explain_failure(error)}")
-            else:
-                lines.append(line)
+                if line not in before:
+                    report.note(f"warning: {suite} is left out: {explain_failure(error)}")
+                    continue
+                report.note(f"using the cache's list of {suite}: {explain_failure(error)}")
+            lines.append(line)
         self.sources.write_text("".join(f"{line}\n" for line in lines))
 
     def _do_without_mirror(self, suite: str, kind: str, error: BuildError, report: Report) -> None:

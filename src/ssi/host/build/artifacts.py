@@ -75,7 +75,7 @@ def _plan(options: BuildOptions, forced: Collection[str] = ()) -> dict[str, Arti
         "software": software_artifact(options, tools_artifact(base)),
     }  # fmt: skip
     for name, is_users in zip(OWN, (source, None, options.recipe), strict=True):
-        if not is_users:
+        if not (is_users and SHIPPED.exists()):
             plan[name] = prefer_shipped(plan[name], force=name in forced)
     plan["root"] = root_artifact(
         options, plan["kernel"], plan["ramdisk"], plan["software"], userland
@@ -124,6 +124,7 @@ def _check_host(wanted: Iterable[Artifact], options: BuildOptions) -> None:
     try:
         if IS_PACKAGE and not options.recipe:
             require_packages(shipped=True)
+        if not options.recipe:
             find_mirror()
         find_mode()
     except SsiError as error:
@@ -149,6 +150,31 @@ def _ensure_all(
     report.finish()
 
 
+def _build_side_by_side(
+    kernel: Artifact | None,
+    others: Iterable[Artifact],
+    forced: Collection[Artifact],
+    options: BuildOptions,
+    report: Report,
+) -> None:
+    """Build `others` while the kernel's download, configuration and link leave CPUs idle."""
+
+    def build_others() -> None:
+        try:
+            _ensure_all(others, forced, report.beside())
+        except SsiError as error:
+            if kernel and explain_stale(kernel):
+                hint = f"hint: {error.hint}\n" if error.hint else ""
+                report.note(f"{error}\n{hint}The kernel's build goes on; the next build keeps it.")
+            raise
+
+    with Beside(build_others):
+        if kernel:
+            _ensure_all([kernel], forced, report)
+            if options.source or options.default_source:
+                remember_source(VIRTUAL, options.source)
+
+
 def build_named(
     names: Collection[str], options: BuildOptions, report: Report, output: Path | None = None
 ) -> None:
@@ -164,12 +190,9 @@ def build_named(
     others = [
         plan[name] for name in ("userland", *OWN[1:]) if name in plan and name in {*names, *needed}
     ]
-    # The kernel's download, configuration and link leave CPUs idle.
-    with Beside(lambda: _ensure_all(others, forced, report.beside())):
-        if "kernel" in needed:
-            _ensure_all([plan["kernel"]], forced, report)
-            if options.source or options.default_source:
-                remember_source(VIRTUAL, options.source)
+    _build_side_by_side(
+        plan["kernel"] if "kernel" in needed else None, others, forced, options, report
+    )
     if output:
         export(plan["root"], output, report)
     elif "root" in names:

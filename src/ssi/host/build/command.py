@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ssi.common.errors import BuildError
 from ssi.common.wire import Value
-from ssi.host.build.plan import full_disk
+from ssi.host.build.plan import HostError, full_disk
 from ssi.host.paths import cache_dir
 from ssi.host.uml.process import group_members, reap_group
 
@@ -50,7 +50,7 @@ def require_tools(*names: str) -> None:
     missing = [name for name in names if not find_tool(name)]
     if missing:
         packages = sorted({PACKAGES.get(name, name) for name in missing})
-        raise BuildError(
+        raise HostError(
             f"not installed: {', '.join(missing)}", hint=f"apt-get install {' '.join(packages)}"
         )
 
@@ -83,7 +83,7 @@ class Beside(threading.Thread):
     """Runs `work` during a block. An error of the block, or Ctrl-C, ends the work's tools."""
 
     def __init__(self, work: Callable[[], None]) -> None:
-        super().__init__()
+        super().__init__(daemon=True)
         self._work = work
         self._error: BaseException | None = None
         self._ended = threading.Event()  # Ctrl-C in join() would make the thread look ended
@@ -109,7 +109,7 @@ class Beside(threading.Thread):
             self.is_cancelled = True
             if self.tool and self.tool.returncode is None:
                 _end(self.tool)
-            self.join()
+            self.join(POLITE_S)  # the thread may wait for the lock of another build
         if kind is None and self._error:
             raise self._error
 

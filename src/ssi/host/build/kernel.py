@@ -16,7 +16,8 @@ from ssi.host.build.command import Command, find_tool, require_tools, run
 from ssi.host.build.digest import digest_files
 from ssi.host.build.options import Report
 from ssi.host.build.patches import read_kernel_version
-from ssi.host.build.plan import Artifact, explain_disk, locked, make_work_dir, remove
+from ssi.host.build.plan import Artifact, explain_disk, explain_stale, locked, make_work_dir, remove
+from ssi.host.build.releases import find_version
 from ssi.host.build.remembered import VIRTUAL, recall_source
 from ssi.host.build.source import HEADERS_IN_TREE, source_inputs, use_sources
 from ssi.host.disk import copy_disk
@@ -136,6 +137,13 @@ def _read_code(linux: Path, work: Path) -> bytes:
     return (work / "text").read_bytes()
 
 
+def find_source(kernel: Path, report: Report) -> Path:
+    """Return the package, tarball or tree of the Linux from which `kernel` was built."""
+    if source := recall_source(VIRTUAL):
+        return source
+    return find_version(run(Command([kernel, "--version"])).strip(), report)
+
+
 def lacks_types(kernel: Path) -> bool:
     """Return whether `kernel` is of our build, which has given it only lines."""
     return name_lines(kernel).exists() and not name_symbols(kernel).exists()
@@ -146,22 +154,22 @@ def add_types(kernel: Path, report: Report) -> None:
     with explain_disk(cache_dir()), locked(FILE, report):
         if not lacks_types(kernel):
             return
+        hint = "run `ssi build kernel --force` and boot the node again, or use `ssi gdb --lines`"
+        if reason := explain_stale(kernel_artifact(recall_source(VIRTUAL))):
+            raise BuildError(f"the kernel is stale: {reason}", hint=hint)
         require_tools(*TOOLS)
         work, make = make_work_dir("kernel/types"), functools.partial(_make_linux, TYPES, report)
-        linux = use_sources(work, recall_source(VIRTUAL), report, make)
+        linux = use_sources(work, find_source(kernel, report), report, make)
         if _read_code(linux, work) != _read_code(kernel, work):
-            raise BuildError(
-                "the sources or the compiler have changed since this kernel was built",
-                hint="run `ssi build kernel` and boot the node again, or use `ssi gdb --lines`",
-            )
+            raise BuildError("this kernel is of other sources, or of another compiler", hint=hint)
         copy_disk(linux, name_symbols(kernel))
 
 
-def fetch_sources(report: Report) -> Path:
+def fetch_sources(kernel: Path, report: Report) -> Path:
     """Return the patched sources without a build, for the debugger of a package's kernel."""
     with explain_disk(cache_dir()), locked(FILE, report):
         work = make_work_dir("kernel/types")
-        return use_sources(work, recall_source(VIRTUAL), report, lambda tree: tree)
+        return use_sources(work, find_source(kernel, report), report, lambda tree: tree)
 
 
 def kernel_artifact(source: Path | None) -> Artifact:

@@ -24,6 +24,10 @@ FORMAT = 1
 _RECORD = ".inputs.json"
 
 
+class HostError(BuildError):
+    """The host lacks a tool or room, so other sources would fail as well."""
+
+
 @dataclasses.dataclass(frozen=True)
 class Artifact:
     """A file in the cache.
@@ -124,7 +128,7 @@ def explain_disk(directory: Path) -> Iterator[None]:
 
 def full_disk(directory: Path) -> BuildError:
     """Return the error for a disk without room."""
-    return BuildError(
+    return HostError(
         f"no room left on the disk that holds {directory}",
         hint="free some space (a build needs 4 GB), or point XDG_CACHE_HOME to a larger disk;"
         " then build again: the build resumes",

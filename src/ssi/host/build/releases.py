@@ -112,3 +112,20 @@ def offer_packages(kind: str, report: Report) -> Iterator[Origin]:
             hint="set SSI_ARCHIVE (docs/guide/images.md), or give the sources:"
             f" ssi build kernel --source linux-{wanted}.tar.xz",
         )
+
+
+def find_version(version: str, report: Report) -> Path:
+    """Return the package with the sources of a kernel: a tested one, or one of the cache."""
+    wanted = parse_version(version)
+    for release in read_series().tested:
+        if parse_version(release.version) == wanted and (
+            deb := fetch_release(SOURCE, release, report)
+        ):
+            return deb
+    for deb in make_downloads().glob(f"{SOURCE}-*.deb"):
+        if parse_version(deb.stem.partition("_")[2]) == wanted:
+            return deb
+    raise BuildError(
+        f"the sources of Linux {version} are not to be had",
+        hint="set SSI_ARCHIVE (docs/guide/images.md)",
+    )

@@ -27,9 +27,10 @@ def recall_source(kernel: str) -> Path | None:
     for path in source, link.with_name(f"copy{source.suffix}"):
         if path.exists():
             return path
+    command = "ssi build kernel --machine" if kernel == MACHINE else "ssi build kernel"
     raise BuildError(
         f"the kernel was built with --source {source}, which is gone",
-        hint="give `ssi build kernel` another --source, or --default-source",
+        hint=f"give `{command}` another --source, or --default-source",
     )
 
 

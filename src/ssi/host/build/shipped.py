@@ -33,7 +33,10 @@ def is_unpacked(path: Path) -> bool:
 
 def list_sources(artifact: Artifact) -> dict[str, str]:
     """Return the inputs that are the same wherever `artifact` is built."""
-    return {name: one for name, one in artifact.inputs.items() if name not in {"compiler", PACKAGE}}
+    sources = dict(artifact.inputs)
+    for need in artifact.needs:
+        sources |= {f"{need.name}: {name}": one for name, one in list_sources(need).items()}
+    return {name: one for name, one in sources.items() if name not in {"compiler", PACKAGE}}
 
 
 def decompress(packed: Path, target: Path) -> None:

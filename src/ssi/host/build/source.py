@@ -22,7 +22,7 @@ from ssi.host.build.digest import (
 )
 from ssi.host.build.options import Report
 from ssi.host.build.patches import PATCHES, apply_patches, read_kernel_version, read_patches
-from ssi.host.build.plan import remove
+from ssi.host.build.plan import HostError, remove, staged
 from ssi.host.build.releases import SOURCE, Origin, offer_packages
 from ssi.host.build.series import SERIES, parse_version, read_series
 from ssi.host.paths import IMAGE, TOP
@@ -77,9 +77,9 @@ def _is_same(old: Path, new: Path) -> bool:
 
 def update_tree(tree: Path, fresh: Path) -> None:
     """Give `tree` the files of `fresh`. Only changed files get a new time, which make compares."""
-    listing = tree.with_suffix(".files")
+    listing = tree.with_suffix(".json")
     names = [os.fspath(path).removeprefix(f"{fresh}/") for path in list_files(fresh)]
-    before = listing.read_text().split("\0") if listing.exists() and tree.exists() else None
+    before = json.loads(listing.read_text()) if listing.exists() and tree.exists() else None
     listing.unlink(missing_ok=True)  # after an interruption, the next build starts afresh
     if before is None:
         remove(tree)
@@ -92,7 +92,8 @@ def update_tree(tree: Path, fresh: Path) -> None:
                 remove(tree / name)
                 (tree / name).parent.mkdir(parents=True, exist_ok=True)
                 os.utime((fresh / name).rename(tree / name), follow_symlinks=False)
-    listing.write_text("\0".join(names))
+    with staged(listing) as partial:
+        partial.write_text(json.dumps(names))
 
 
 def _check_version(version: str) -> None:
@@ -115,6 +116,8 @@ def prepare_tree(work: Path, origin: Origin, report: Report) -> Path:
         apply_patches(fresh, report, is_tested=origin.is_tested)
         shutil.copytree(HEADERS, fresh / HEADERS_IN_TREE, copy_function=shutil.copy)
         mark.unlink(missing_ok=True)
+        if not _is_same(tree / HEADERS_IN_TREE / "cc", fresh / HEADERS_IN_TREE / "cc"):
+            remove(tree)  # make does not notice a changed compiler
         update_tree(tree, fresh)
     finally:
         remove(fresh)
@@ -125,14 +128,14 @@ def prepare_tree(work: Path, origin: Origin, report: Report) -> Path:
 def use_sources(work: Path, source: Path | None, report: Report, make: Callable[[Path], T]) -> T:
     """Return what `make` makes of a patched tree: of `source`, else of Debian's best version.
 
-    If an untested version fails, the next one is tried. The error is that of the first.
+    If an untested version fails, the next one is tried.
     """
     errors = []
     for origin in [Origin(source)] if source else offer_packages(SOURCE, report):
         try:
             return make(prepare_tree(work, origin, report))
         except BuildError as error:
-            if source or origin.is_tested:
+            if source or origin.is_tested or isinstance(error, HostError):
                 raise
             report.note(f"{origin.path.stem} has failed: {error}")
             errors.append(str(error).splitlines()[0].rstrip(":"))

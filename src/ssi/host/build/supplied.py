@@ -26,6 +26,7 @@ from ssi.host.uml.backtrace import name_symbols
 SUMS = "SHA256SUMS"
 SYMBOLS = ".debug"
 TIMEOUT_S = 10
+LOGIN = re.compile(r"(?<=://)[^/]*@")
 
 
 def name_image(artifact: Artifact, suffix: str = "") -> str:
@@ -38,7 +39,9 @@ def _fetch(place: str, name: str, target: Path) -> Path:
     import http.client  # noqa: PLC0415 - each start loads this module
     import urllib.request  # noqa: PLC0415 - as above
 
-    base = place if "://" in place else Path(place).expanduser().absolute().as_uri()
+    base = place if "://" in place else Path(place).absolute().as_uri()
+    if LOGIN.search(base):
+        raise BuildError("a URL with a login is not supported")
     try:
         url = f"{base.rstrip('/')}/{name}"
         with urllib.request.urlopen(url, timeout=TIMEOUT_S) as source, target.open("wb") as file:
@@ -86,7 +89,7 @@ def _take(artifact: Artifact, place: str, sums: Mapping[str, str], work: Path) -
 
 def take_supplied(artifacts: Iterable[Artifact], report: Report) -> bool:
     """Replace the stale ones of `artifacts` from SSI_IMAGES; return whether any was replaced."""
-    place = os.environ.get("SSI_IMAGES")
+    place = os.path.expanduser(os.environ.get("SSI_IMAGES", ""))  # noqa: PTH111 - may be a URL
     if not place or SHIPPED.exists() or not (stale := [*filter(explain_stale, artifacts)]):
         return False
     report.step("fetch finished images")
@@ -104,5 +107,6 @@ def take_supplied(artifacts: Iterable[Artifact], report: Report) -> bool:
                     failed[artifact.name] = str(error)
     if failed:
         reasons = "; ".join(dict.fromkeys(failed.values()))
-        report.note(f"SSI_IMAGES={place}: {reasons}; building {', '.join(failed)} instead")
+        shown = LOGIN.sub("", place)
+        report.note(f"SSI_IMAGES={shown}: {reasons}; building {', '.join(failed)} instead")
     return len(failed) < len(stale)

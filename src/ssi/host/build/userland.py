@@ -69,17 +69,22 @@ def _check_user_namespaces() -> None:
         )
 
 
-def _use_cache(apt: Apt) -> list[str]:
-    """Return the options with which mmdebstrap takes our lists, and keeps its packages with us."""
-    lists, archives = "/var/lib/apt/lists", "/var/cache/apt/archives"
-    return [
-        "--skip=update",
-        "--skip=essential/unlink",
-        f'--setup-hook=mkdir -p "$1"{lists} "$1"{archives}',
-        f"--setup-hook=sync-in {apt.lists} {lists}",
-        f"--setup-hook=sync-in {apt.archives} {archives}",
-        f"--customize-hook=sync-out {archives} {apt.archives}",
-    ]
+@contextlib.contextmanager
+def _using_cache(apt: Apt, work: Path) -> Iterator[list[str]]:
+    """Yield the options with which mmdebstrap takes our lists, and keeps its packages with us."""
+    archives = "/var/cache/apt/archives"
+    options = ["--skip=update", "--skip=essential/unlink"]
+    # mmdebstrap's own sync-in would bring this user's number and umask into the root.
+    plain = "--owner=0", "--group=0", "--mode=u=rwX,go=rX", "--exclude=partial", "--exclude=lock"
+    with tempfile.TemporaryDirectory(dir=work) as directory:
+        for ours, theirs in (apt.lists, "/var/lib/apt/lists"), (apt.archives, archives):
+            tar = Path(directory, f"{ours.name}.tar")
+            run(Command(["tar", "-cf", tar, *plain, "-C", ours, "."]))
+            options += [
+                f'--setup-hook=mkdir -p "$1"{theirs}',
+                f"--setup-hook=tar-in {tar} {theirs}",
+            ]
+        yield [*options, f"--customize-hook=sync-out {archives} {apt.archives}"]
 
 
 def mmdebstrap_argv(
@@ -142,11 +147,12 @@ def _bootstrap(
             if recipe.directory == DEFAULT.resolve():
                 Path(shutil.copy(recipe.customize, directory)).chmod(0o755)
                 recipe = dataclasses.replace(recipe, directory=directory)
-            argv = mmdebstrap_argv(recipe, suite, packages, mode, settings, target)
-            argv[1:1] = _use_cache(apt)
+            program, *words = mmdebstrap_argv(recipe, suite, packages, mode, settings, target)
             sources = apt.sources.read_text().splitlines()
-            # SOURCE_DATE_EPOCH: two builds from the same packages are the same, files' times too.
-            run(Command([*argv, *sources], log=log, env={"SOURCE_DATE_EPOCH": "0"}), hear)
+            # Two builds from the same packages are the same, files' times too.
+            same = {"SOURCE_DATE_EPOCH": "0"}
+            with _using_cache(apt, work) as options:
+                run(Command([program, *options, *words, *sources], log=log, env=same), hear)
             apt.remove_outdated()
             for deb in apt.archives.glob("*.deb"):
                 name, version, _ = deb.name.split("_")
