@@ -33,7 +33,7 @@ LIBRARY := $(PREFIX)/lib/ssi
 PIP := $(VENV)/bin/python -P -m pip --disable-pip-version-check --quiet
 
 .NOTPARALLEL:
-.PHONY: setup packages test-images test-all test-status durations demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
+.PHONY: setup packages test-setup test-images test-all test-status durations demo check check-hosts check-machines check-cluster check-slow soak fuzz bench test install package uninstall clean help
 
 help:
 	@echo 'make demo           set up, build, and show a cluster of three nodes at work'
@@ -88,8 +88,10 @@ demo: setup
 check: $(TEST_STAMP)
 	$(PYTEST) --short $(PARALLEL) tests/lint tests/unit tests/simulation
 
-test-images: ALSO = test
-test-images: setup
+test-setup: setup $(TEST_STAMP)
+	@tools/install-packages $(PACKAGES) test
+
+test-images: test-setup
 	bin/ssi doctor || true
 	bin/ssi build all
 	$(SUPPORT) support.prepared
@@ -124,8 +126,7 @@ soak: setup $(TEST_STAMP)
 fuzz: $(TEST_STAMP)
 	FUZZ_SEED=$(SEED) FUZZ_MINUTES=$(MINUTES) $(PYTEST) -q tests/fuzz
 
-bench: ALSO = test
-bench: setup
+bench: test-setup
 	bin/ssi build all
 	$(if $(filter localhost,$(or $(ONLY),localhost)),-$(VENV)/bin/python -m bench.older)
 	$(VENV)/bin/python -m bench.table $(ONLY)

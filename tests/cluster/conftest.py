@@ -57,9 +57,12 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, object]:
     """Keep the logs of all clusters when a test fails, and say where."""
     report = yield
-    # A file's cluster that has not started is not tried again: pytest repeats the error at once.
-    if report.failed and (report.when == "call" or Cluster.running):
-        item.stash[HAS_FAILED] = True
+    if report.failed:
+        # A file's set-up gets one more chance. Then pytest repeats its error without a wait.
+        module = item.getparent(pytest.Module)
+        is_repeated = report.when == "setup" and module.stash.get(HAS_FAILED, False)
+        module.stash[HAS_FAILED] = report.when == "setup"
+        item.stash[HAS_FAILED] = not is_repeated
     person = getattr(item, "funcargs", {}).get("person")
     if report.failed and isinstance(person, Person):
         kept = TOP / "build/test-logs" / f"{item.name}-{report.when}"

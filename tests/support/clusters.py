@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from ssi import testing
+from ssi.host.build.options import BuildOptions
+from ssi.host.build.userland import userland_artifact
 from ssi.host.disk import copy_disk
 from ssi.host.paths import cache_dir
 from ssi.testing import Job, NodeLost, wait_until
@@ -58,8 +60,12 @@ def make_home(person: Person, built: Path | None = None) -> None:
     cache.mkdir(parents=True)
     (person.home / "run").mkdir(mode=0o700)
     built = built or cache_dir() / "images"
-    images = [path for path in built.iterdir() if path.name not in {"machine", "samples"}]
-    subprocess.run(["cp", "-a", "--sparse=always", *images, cache], check=True)
+    names = {path.name for path in built.iterdir()} - {"machine", "samples", "userland"}
+    userland = userland_artifact(BuildOptions()).file  # not those with further packages
+    names |= {path.relative_to(built) for path in built.glob(f"{userland}*")}
+    subprocess.run(
+        ["cp", "-a", "--parents", "--sparse=always", *names, cache], cwd=built, check=True
+    )
     if person.uid:
         subprocess.run(["chown", "-R", str(person.uid), person.home], check=True)
 

@@ -87,7 +87,11 @@ def run_part(part, files, workers):
         options += [f"-n{min(workers, len(files))}", "--dist=loadfile", "--no-loadscope-reorder"]
     environment = {name: value for name, value in os.environ.items() if name not in OF_MAKE}
     argv = [sys.executable, "-P", "-m", "pytest", *options, *files]
-    return subprocess.call(argv, cwd=TOP, env=environment) == 0
+    pytest = subprocess.Popen(argv, cwd=TOP, env=environment)
+    try:
+        return pytest.wait() == 0
+    finally:
+        pytest.wait()  # after Ctrl-C, the fixtures end their clusters
 
 
 def run_parts(parts, commits, workers):

@@ -4,29 +4,33 @@
 from __future__ import annotations
 
 import collections
-import hashlib
 import json
+import shutil
 import subprocess
 
 import pytest
 
+from ssi.host.build.digest import digest_files, digest_text
 from ssi.host.paths import TOP
+from support.tree import list_files
 
 DURATIONS = TOP / "tests/durations.txt"
 HEAD = "# Seconds of each test that takes a second or more. `make durations` writes this file.\n"
 
 
 def ask_git(*words):
+    if not shutil.which("git"):
+        return ""
     done = subprocess.run(["git", "-C", TOP, *words], capture_output=True, check=False)
     return done.stdout.decode(errors="replace").strip()
 
 
 def name_commit():
     """Return the commit; a digest follows it if the tree has changes."""
-    commit = ask_git("rev-parse", "HEAD")[:8] or "unknown"
-    new = ask_git("ls-files", "--others", "--exclude-standard").splitlines()
-    changes = ask_git("diff", "HEAD") + ask_git("hash-object", "--", *new)
-    return f"{commit}+{hashlib.sha256(changes.encode()).hexdigest()[:6]}" if changes else commit
+    commit = ask_git("rev-parse", "HEAD")[:8]
+    if commit and not ask_git("status", "--porcelain"):
+        return commit
+    return f"{commit}+{digest_text(str(digest_files(list_files(), TOP)))[:6]}"
 
 
 def read_durations():
@@ -73,10 +77,14 @@ class Recorder:
     def pytest_xdist_node_collection_finished(self, ids):
         self._left = self._left or collections.Counter(one.partition("::")[0] for one in ids)
 
+    def pytest_collectreport(self, report):
+        if report.failed:
+            self.pytest_runtest_logreport(report)
+
     def pytest_runtest_logreport(self, report):
         file = report.nodeid.partition("::")[0]
         result = self._results[file]
-        result["seconds"][report.nodeid] += report.duration
+        result["seconds"][report.nodeid] += getattr(report, "duration", 0)
         if not report.passed and not hasattr(report, "wasxfail"):
             result["failed" if report.failed else "skipped"].append(report.nodeid)
         if report.when == "teardown":
