@@ -162,6 +162,7 @@ def test_every_node_reaches_all_servers(trio: Cluster, at: str) -> None:
             wait_leads(trio, 7000, *NODES, at=at, asker=node)
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("server", NODES)
 def test_one_server_is_reached_from_every_node(trio: Cluster, server: int) -> None:
     with serving(trio, 7100, server):
@@ -200,6 +201,7 @@ while said != {b"1", b"2", b"3"}:
 )
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("at", [CLUSTER_ADDRESS, IPV6])
 def test_datagrams_reach_all_servers(trio: Cluster, at: str) -> None:
     servers = [trio.start_python(node, ANSWER, at) for node in NODES]
@@ -294,6 +296,7 @@ print(*sorted({line.recv(1).decode() for line in lines}))
 """
 
 
+@pytest.mark.short
 def test_the_director_dies(trio: Cluster) -> None:
     director = init_node(trio)
     others = [node for node in NODES if node != director]

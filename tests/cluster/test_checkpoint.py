@@ -154,6 +154,7 @@ def test_it_goes_on_and_again(trio: Cluster, asked: int, again: int) -> None:
     trio.run(1, "rm", "/srv/again", "/srv/again.end", "/srv/again.said", "/srv/again.out")
 
 
+@pytest.mark.short
 def test_what_is_restarted_moves_and_is_saved_again(trio: Cluster) -> None:
     counting = count(trio, 2, "twice")
     counting.save(3, "/srv/twice", "--kill")
@@ -251,6 +252,7 @@ def test_one_that_onnode_has_started(trio: Cluster, shell: Terminal) -> None:
     assert shell.run("echo $?") == "5\n"
 
 
+@pytest.mark.short
 def test_a_taken_pid(trio: Cluster) -> None:
     counting = count(trio, 1, "taken")
     counting.save(1, "/srv/taken")
@@ -361,6 +363,7 @@ def test_a_full_disk(trio: Cluster) -> None:
     trio.run(1, "umount", "/srv/small")
 
 
+@pytest.mark.short
 def test_a_file_that_is_there(trio: Cluster) -> None:
     pid = trio.run(1, "sh", "-c", SLEEP).strip()
     trio.run(1, "sh", "-c", "echo old >/srv/there; chmod 644 /srv/there")

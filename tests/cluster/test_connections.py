@@ -221,6 +221,7 @@ def test_both_ends_move(trio: Cluster, host: str) -> None:
         assert talk.end()[1] == ["node1", "node2", "node3", "node1"]
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("host", addresses_of(1))
 @pytest.mark.parametrize("who", ["server", "client"])
 def test_half_closed(trio: Cluster, who: str, host: str) -> None:
@@ -303,6 +304,7 @@ def test_datagrams(trio: Cluster, address: str) -> None:
     assert int(lost) <= 3
 
 
+@pytest.mark.short
 def test_a_port_that_is_taken(trio: Cluster) -> None:
     """The server stays, and its clients notice nothing."""
     with serving(trio, 1, 7005) as pid, serving(trio, 2, 7005):

@@ -50,7 +50,7 @@ _numbers = itertools.count(1)
 
 @pytest.fixture(scope="module")
 def own(shared: Cluster) -> Cluster:
-    """Three nodes that no other test uses."""
+    """Three nodes; the password has been changed."""
     shared.run(1, "chpasswd", given=f"root:{PASSWORD}\n".encode())
     return shared
 
@@ -124,6 +124,7 @@ def test_the_example_of_2002(trio: Cluster) -> None:
         terminal.expect("Hello World\r\n")
 
 
+@pytest.mark.short
 def test_simple_devices(trio: Cluster) -> None:
     with acting(trio, 1) as [actor]:
         null = actor.do("open", "/devfs/node2/null", os.O_RDWR)
@@ -218,6 +219,7 @@ def pty(trio: Cluster) -> Iterator[tuple[Actor, int, Actor, int]]:
         yield there, master, here, here.do("open", path, os.O_RDWR | os.O_NOCTTY)
 
 
+@pytest.mark.short
 def test_a_terminal(trio: Cluster, pty: tuple[Actor, int, Actor, int]) -> None:
     there, master, here, fd = pty
     assert here.do("isatty", fd)
@@ -359,6 +361,7 @@ def holders(cluster: Cluster, node: int) -> int:
     return int(found)
 
 
+@pytest.mark.short
 def test_the_node_that_uses_it_dies(trio: Cluster) -> None:
     with acting(trio, 2) as [there]:
         wait_until(lambda: holders(trio, 2) == 0, "all are closed")

@@ -26,6 +26,7 @@ def by_the_command(trio: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trio, "uses_exec", True)
 
 
+@pytest.mark.short
 def test_streams_are_apart_and_the_status_comes_back(trio: Cluster) -> None:
     result = trio.try_run(1, "sh", "-c", "echo out; echo err >&2; exit 7")
     assert (result.out, result.err, result.status) == ("out\n", "err\n", 7)
@@ -43,6 +44,7 @@ def test_a_name_longer_than_a_packet_gets_its_error(trio):
     assert (result.status, result.err[-19:]) == (127, "File name too long\n")
 
 
+@pytest.mark.short
 def test_bytes_pass_unchanged_in_both_directions(trio: Cluster) -> None:
     data = os.urandom(300_000) + bytes(range(256)) + b"\x00\xff\x04\x03\r\n"
     printed = trio.run(2, "sha256sum", given=data)
@@ -78,6 +80,7 @@ def test_a_reader_that_waits_loses_nothing_and_blocks_nobody(trio: Cluster) -> N
     assert slow.wait(timeout=30) == 0
 
 
+@pytest.mark.short
 def test_three_ways_to_fail_are_three_statuses(trio: Cluster) -> None:
     assert trio.try_run(1, "false").status == 1
     result = trio.ssi.try_("exec", "-c", str(trio.number), "-t", "0.5", "1", "--", "sleep", "100")

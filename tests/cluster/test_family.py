@@ -123,6 +123,7 @@ def test_one_that_ends_meanwhile_is_heard_of_once(trio: Cluster, parent: Parent)
     assert parent.ask("poll") == ["none"]
 
 
+@pytest.mark.short
 def test_children_move_as_well(trio: Cluster, parent: Parent) -> None:
     """A child moves to its parent's node, away from there, and ahead of the parent."""
     child, other = parent.fork(), parent.fork()
@@ -207,6 +208,7 @@ def test_one_that_fails_to_come_to_its_parent_ends(
     assert parent.ask("poll") == ["none"]
 
 
+@pytest.mark.short
 def test_children_of_one_that_is_killed_are_orphans(trio: Cluster, parent: Parent) -> None:
     children = [parent.fork()]
     for node in (2, 3):
@@ -217,6 +219,7 @@ def test_children_of_one_that_is_killed_are_orphans(trio: Cluster, parent: Paren
         wait_until(functools.partial(is_orphan, trio, 2, child), "init is its parent")
 
 
+@pytest.mark.short
 def test_a_child_in_the_place_of_its_ghost_outlives_its_parent(trio: Cluster, parent: Parent):
     """A ghost and a placeholder ask the kernel for a signal at their parent's end."""
     at_home, follower = parent.fork(), parent.fork()
@@ -317,6 +320,7 @@ def test_a_daemon_dies(trio: Cluster, shell: Terminal, node: int) -> None:
     shell.expect(PROMPT)
 
 
+@pytest.mark.short
 def test_a_shell_script(trio: Cluster) -> None:
     """bash waits for the children that it has started before and after a move."""
     script = (

@@ -1,19 +1,23 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Nodes on other hosts, which are namespaces with an sshd each (`make check-hosts`)."""
+"""Nodes on other hosts, which are namespaces with an sshd each (`make test-all PART=hosts`)."""
 
 import hashlib
 import os
+import shutil
 import signal
 import socket
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pexpect
 import pytest
 
+from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import answers, kill_daemon, run_in_ramdisk, started
+from support.clusters import Ssi, answers, kill_daemon, run_in_ramdisk, started
 from support.hosts import far_hosts
+from support.person import Person
 
 APPEND = """
 import itertools, os, sys
@@ -237,6 +241,36 @@ def test_a_plain_cluster_grows_onto_a_host_whose_agent_ends_with_the_supervisor(
         stat = Path(f"/proc/{cluster.status()[1]['pid']}/stat").read_text()
         os.kill(int(stat.split()[3]), signal.SIGKILL)
         wait_until_empty(hosts[1])
+
+
+def test_condas_python_serves_on_both_hosts(ssi, person, hosts):
+    if not shutil.which("micromamba"):
+        pytest.skip("micromamba fetches Python from conda-forge: install it")
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        Path(directory).chmod(0o755)
+        top = Path(directory, "conda")
+        create = "micromamba", "create", "-qy", "-c", "conda-forge", "python=3.14", "pip"
+        subprocess.run([*create, "-p", top], check=True)
+        subprocess.run([top / "bin/pip", "-q", "install", TOP], check=True)
+        hosts[0].run("mount -t tmpfs none /usr/local/bin")
+        hosts[0].run(f"ln -s {top}/bin/python3 /usr/local/bin")
+        try:
+            theirs = Ssi(Person(person.home, top, person.uid), ssi.images)
+            assert "Traceback" not in theirs.try_("doctor").err
+            with started(theirs, 2, "--hosts", "a") as cluster:
+                assert theirs("exec", "1", "onnode", "2", "hostname") == "node2\n"
+                agents = [
+                    pid
+                    for pid, words in person.processes().items()
+                    if words.startswith("python3 -ISc")
+                ]
+                assert {Path(f"/proc/{pid}/exe").readlink().name for pid in agents} == {
+                    "python3.14"
+                }
+                cluster.crash(2)
+                cluster.run(1, "touch", "survived")
+        finally:
+            hosts[0].run("umount /usr/local/bin")
 
 
 @pytest.mark.slow

@@ -50,6 +50,7 @@ def home_at(actor: Actor, path: str) -> int:
     return int(actor.do("open", path, os.O_RDWR))
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("home", ["reader", *slowly("writer")])
 def test_the_writers_node_dies(trio: Cluster, fifo: str, home: str) -> None:
     with acting(trio, 1, 3) as [reader, writer]:

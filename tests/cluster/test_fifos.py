@@ -145,6 +145,7 @@ def test_what_it_looks_like(fifo: str, pair: tuple[Actor, Actor]) -> None:
     writer.do("close", writing)
 
 
+@pytest.mark.short
 def test_end_of_file_comes_with_the_last_writer(fifo: str, actors: dict[int, Actor]) -> None:
     reading, first = connect(fifo, actors[2], actors[1])
     second = actors[3].write(fifo).result()
@@ -231,6 +232,7 @@ for number in range(int(sys.argv[3])):
 LINES = 60
 
 
+@pytest.mark.short
 def test_many_writers_write_whole_lines(trio: Cluster, fifo: str, actors: dict[int, Actor]) -> None:
     names = [f"{node}-{number}" for node in NODES for number in range(2)]
     with ThreadPoolExecutor() as pool:
@@ -272,6 +274,7 @@ def test_readers_come_and_go(fifo: str, actors: dict[int, Actor]) -> None:
     assert len(got) == 30
 
 
+@pytest.mark.short
 def test_a_reader_that_is_killed_takes_nothing_along(trio: Cluster, fifo: str) -> None:
     with acting(trio, 1, 2, 3) as [writer, leaver, stayer]:
         leaving, writing = connect(fifo, leaver, writer)

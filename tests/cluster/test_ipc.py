@@ -31,6 +31,7 @@ def refused(action: Callable[[], object]) -> str:
     return str(caught.value)
 
 
+@pytest.mark.short
 def test_a_key_is_one_queue(trio: Cluster, key: int) -> None:
     with using(trio, 1, 2, 3) as [one, two, three]:
         assert refused(lambda: two.do("msgget", key, 0)) == "ENOENT"
@@ -86,6 +87,7 @@ def test_waiting_at_a_queue(trio: Cluster, key: int) -> None:
         two.do("rmid", QUEUE, again)
 
 
+@pytest.mark.short
 def test_a_key_is_one_set_of_semaphores(trio: Cluster, key: int) -> None:
     with using(trio, 2, 1, 3) as [home, one, three]:
         given = home.do("semget", key, 3)
@@ -214,6 +216,7 @@ def state_of(cluster: Cluster, pid: int) -> str:
     return cluster.run(3, "ps", "-o", "s=", "-p", str(pid)).strip()
 
 
+@pytest.mark.short
 def test_undo_of_other_nodes_processes(trio: Cluster, key: int) -> None:
     with using(trio, 1, 2, 3) as [home, two, three]:
         given = home.do("semget", key, 2)

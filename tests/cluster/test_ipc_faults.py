@@ -89,6 +89,7 @@ def test_daemons_are_killed_in_every_phase(
         home.do("rmid", SEMAPHORES, given)
 
 
+@pytest.mark.short
 def test_the_queues_node_dies(trio: Cluster, key: int) -> None:
     with using(trio, 3, 1, 2) as [home, one, two]:
         queue, forgotten = home.do("msgget", key), home.do("msgget", key + 0x100)

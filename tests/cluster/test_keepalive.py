@@ -126,6 +126,7 @@ def test_a_program_that_dies_runs_again(trio: Cluster) -> None:
     assert (again, other != pid) == (node, True)
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("role", ["init node", *slowly("other")])
 def test_its_node_dies(trio: Cluster, role: str) -> None:
     first = init_node(trio)

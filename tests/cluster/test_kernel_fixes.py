@@ -93,6 +93,7 @@ def test_case_on_gfs2(duo: Cluster, name: str, tmp_path: Path) -> None:
     assert duo.run(1, install_case(duo, name, tmp_path)) == "ok\n"
 
 
+@pytest.mark.short
 def test_two_nodes_append(duo: Cluster, tmp_path: Path) -> None:
     program = install_case(duo, "gfs2-append-at-end", tmp_path)
     with ThreadPoolExecutor() as pool:
@@ -118,6 +119,7 @@ def test_data_in_a_mapped_hole_survives_a_crash(duo: Cluster, tmp_path: Path) ->
     assert duo.run(1, program) == "ok\n"
 
 
+@pytest.mark.short
 def test_fsync_covers_the_write_of_another_node(duo: Cluster, tmp_path: Path) -> None:
     duo.reset(1, 2)
     with duo.start(1, install_case(duo, "gfs2-fsync-other-node", tmp_path)) as case:

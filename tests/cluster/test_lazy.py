@@ -95,6 +95,7 @@ def test_it_ends_before_all_has_come(trio: Cluster) -> None:
     wait_until(lambda: trio.try_run(1, "pgrep", "-x", "ssi-pages").status == 1, "nothing is kept")
 
 
+@pytest.mark.short
 def test_it_runs_while_it_comes(trio: Cluster) -> None:
     with held(trio, "wait", MANY_MIB) as (pid, process):
         trio.run(1, "sh", "-c", STOP, pid, "2")

@@ -166,6 +166,7 @@ def test_off_means_off(calm_trio: Cluster) -> None:
         calm_trio.run(1, "loadlevel", "-n", "3", "on")
 
 
+@pytest.mark.short
 def test_the_pinned_stay(calm_trio: Cluster) -> None:
     """The leveller may place either `setsid` on node 2 before `onnode` pins the process there."""
     command = f"setsid onnode -p 2 sh -c '{BURN}' </dev/null >/dev/null 2>&1 & echo $!"
@@ -190,6 +191,7 @@ def test_who_is_pinned_where_he_is_stays(calm_trio: Cluster) -> None:
         calm_trio.run(1, "kill", "-9", str(pid))
 
 
+@pytest.mark.short
 def test_jobs_of_a_loop_begin_on_all_nodes(calm_trio: Cluster) -> None:
     script = f"for i in 1 2 3 4 5 6; do python3 -c '{WORK}' & done; wait"
     assert set(calm_trio.run(1, "bash-ll", "-c", script).split()) == ALL
@@ -246,6 +248,7 @@ def test_jobs_that_run_one_after_the_other_stay(calm_trio):
     assert [node for node, _ in jobs] == ["node1"] * 10
 
 
+@pytest.mark.short
 def test_a_recursive_make_uses_all_nodes(calm_trio):
     install_make(calm_trio)
     rules = "all: a b c\na b c:\n\tcd . && $(MAKE) 1 2 3 4 5 6\n1 2 3 4 5 6:\n\t./job 0.3\n"

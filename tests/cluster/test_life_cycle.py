@@ -63,6 +63,7 @@ print(*heard)
 """
 
 
+@pytest.mark.short
 @pytest.mark.parametrize(
     "command",
     ["echo; exec cat", "exec 3<&0; cat <&3 & echo; wait"],
@@ -91,6 +92,7 @@ def test_a_child_that_is_continued_at_home_stops_again(trio: Cluster) -> None:
     assert python(trio, CONTINUED_AT_HOME) == ["20"]
 
 
+@pytest.mark.short
 def test_a_stopped_child_that_moves_stays_stopped(trio: Cluster) -> None:
     steps = "start('sh', '-c', 'echo; exec sleep 1000'); send('STOP'); move(2); move(1)"
     steps += "; send('CONT'); send('STOP')"

@@ -107,6 +107,7 @@ def test_the_own_node_comes_first(trio: Cluster, kind: str) -> None:
     wait_until(lambda: ask(trio, 1, where) == REFUSED, "the port is closed")
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("address", ["127.0.0.1", CLUSTER_ADDRESS])
 def test_a_port_is_reachable_when_listen_returns(trio: Cluster, address: str) -> None:
     assert trio.python(2, AT_ONCE, address) == "0" * 10
@@ -123,6 +124,7 @@ def test_the_clusters_address_has_a_name(trio: Cluster) -> None:
     assert trio.run(3, "getent", "hosts", "cluster").split() == [CLUSTER_ADDRESS, "cluster"]
 
 
+@pytest.mark.short
 def test_sockets_in_run(trio: Cluster) -> None:
     try:
         with running(trio, 2, "serve tcp /run/one.sock"), running(trio, 2, "serve udp /run/two"):

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """GFS2 locks files ahead of a pass over their directory (gfs2-lock-ahead.patch)."""
 
+import pytest
+
 MAKE = "mkdir $0 && cd $0 && for i in $(seq 100); do echo $1 >$i; done"
 
 # Passes over the first files of a directory, and prints for how many of them it had to wait.
@@ -15,11 +17,13 @@ print(sum(map(has_waited, os.listdir()[: int(sys.argv[2])])))
 """
 
 
+@pytest.mark.short
 def test_a_pass_over_a_directory_finds_files_locked_already(trio):
     trio.run(1, "sh", "-c", MAKE, "/root/ahead", "old")
     assert int(trio.python(2, WAITS, "/root/ahead", "100")) < 80
 
 
+@pytest.mark.short
 def test_a_file_that_was_locked_ahead_shows_a_later_write(trio):
     trio.run(1, "sh", "-c", MAKE, "/root/changed", "old")
     trio.python(2, WAITS, "/root/changed", "2")

@@ -107,6 +107,7 @@ def test_it_keeps_its_lock(trio: Cluster, kind: str) -> None:
     wait_until(lambda: holder.try_there(3, kind) == [kind], "it is free")
 
 
+@pytest.mark.short
 def test_shared_ones(trio: Cluster) -> None:
     one, kinds = Holder(trio, ",".join(KINDS[:2]), "s"), ",".join(KINDS[:2])
     one.move(2)
@@ -214,6 +215,7 @@ def test_an_inherited_descriptor_locks_its_own_file(trio: Cluster) -> None:
     assert trio.run(1, "bash", "-c", script).split() == ["1", "0", "0"]
 
 
+@pytest.mark.short
 def test_processes_of_several_nodes_have_an_flock_together(trio: Cluster) -> None:
     script = """
         cd /root
@@ -257,6 +259,7 @@ def test_a_common_flock_outlives_the_node_of_the_shell(trio: Cluster) -> None:
     trio.reset(1, 2, 3)
 
 
+@pytest.mark.short
 def test_a_running_program_is_not_written_to(trio: Cluster) -> None:
     trio.run(1, "cp", "/usr/bin/sleep", "/root/program")
     running = trio.start(2, "/root/program", "1000")
@@ -304,6 +307,7 @@ os.unlink("/root/records")
 """
 
 
+@pytest.mark.short
 def test_record_locks_are_as_on_one_machine(trio: Cluster) -> None:
     # A query returns the first lock in the file; a waiter that is stopped and continued waits on.
     assert trio.python(1, RECORDS).splitlines() == ["20 10", "20 10", "0"]

@@ -75,6 +75,7 @@ def test_a_job_of_a_shell(trio: Cluster, shell: Terminal) -> None:
     assert shell.run("echo $?") == "0\n"
 
 
+@pytest.mark.short
 def test_on_and_home(trio: Cluster, shell: Terminal) -> None:
     shell.type("python3 /root/echo.py\r")
     shell.expect(r"\d+ node1\r\n")
@@ -221,6 +222,7 @@ def test_a_caller_without_capabilities_does_not_get_its_command_home(trio: Clust
     trio.run(1, "kill", pid)
 
 
+@pytest.mark.short
 def test_a_command_of_onnode_moves_with_its_files(trio: Cluster) -> None:
     """The files are open before the command begins."""
     script = (

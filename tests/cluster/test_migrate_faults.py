@@ -295,7 +295,7 @@ DEATHS = [
 of the process. What ends with the node that it came from ends with its parent."""
 
 OFTEN = {("away", "departure-ready", SOURCE)}
-"""`make check-slow` has the other deaths."""
+"""`make test-all` has the other deaths."""
 
 
 def list_deaths() -> list[object]:

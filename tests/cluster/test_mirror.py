@@ -68,6 +68,7 @@ def spoil(half, sector):
         os.pwrite(fd, b"old" * 1000, sector * 512)
 
 
+@pytest.mark.short
 def test_each_half_dies_in_turn_and_no_record_is_lost(mirrored):
     assert count_lists(mirrored, 1) == (2, 0)
     writers = start_writers(mirrored, (1, 2, 3))

@@ -151,6 +151,7 @@ def _directory(trio: Cluster) -> Iterator[None]:
     trio.run(1, "rm", "-r", DIRECTORY)
 
 
+@pytest.mark.short
 def test_hears_what_a_watcher_there_hears(trio: Cluster) -> None:
     watchers = [Watcher(trio, node, CHANGES, DIRECTORY, f"{DIRECTORY}/inner") for node in (1, 2, 3)]
     trio.run(2, "sh", "-c", DEEDS)
@@ -216,6 +217,7 @@ def test_who_cannot_keep_up_is_told(trio: Cluster) -> None:
     stopped.communicate()
 
 
+@pytest.mark.short
 def test_who_watches_moves(trio: Cluster) -> None:
     watcher = Watcher(trio, 1, CREATE, DIRECTORY)
     trio.run(1, "migrate", "3", watcher.pid)

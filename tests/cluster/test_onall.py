@@ -98,6 +98,7 @@ def test_what_is_alike_is_shown_once(trio: Cluster) -> None:
     assert trio.run(1, "onall", "true") == ""
 
 
+@pytest.mark.short
 def test_the_status_is_the_largest_and_errors_come_with_their_node(trio: Cluster) -> None:
     result = trio.try_run(1, "onall", "hostname >&2; exit $(hostname | tr -d a-z)")
     assert result.status == 3
@@ -114,6 +115,7 @@ def test_the_status_is_the_largest_and_errors_come_with_their_node(trio: Cluster
     assert "onall: node9 is not up" in away.err
 
 
+@pytest.mark.short
 def test_json_has_a_row_for_each_node(trio: Cluster) -> None:
     result = trio.try_run(1, "onall", "--json", "hostname; echo e >&2; [ $(hostname) != node2 ]")
     assert json.loads(result.out) == [
@@ -154,6 +156,7 @@ def test_what_the_caller_gives_has_his_rights_only(trio: Cluster) -> None:
     assert "Permission denied" in inside.err
 
 
+@pytest.mark.short
 def test_standard_input_goes_to_every_node(trio: Cluster) -> None:
     data = b"".join(b"line %d\n" % n for n in range(30_000))
     said = trio.run(1, "onall", "--", "wc", "-c", given=data)

@@ -39,6 +39,7 @@ def list_left(cluster: Cluster, node: int) -> str:
 NOTHING_LEFT = "/run/ssi/bodies:\n\n/run/ssi/ghosts:\n"
 
 
+@pytest.mark.short
 @pytest.mark.parametrize(
     ("command", "said", "status"),
     [
@@ -63,6 +64,7 @@ def test_the_caller_gets_the_status_a_shell_would_give(
     assert said in "\n".join(words[:-1])
 
 
+@pytest.mark.short
 def test_pipelines_over_several_nodes_lose_no_byte(trio: Cluster) -> None:
     script = (
         "head -c 300000 /dev/urandom >/var/tmp/bytes; md5sum </var/tmp/bytes; "
@@ -131,6 +133,7 @@ def test_who_writes_where_nobody_reads_dies_of_it(trio: Cluster) -> None:
     assert bash(trio, 1, "onnode 2 yes | head -2; echo ${PIPESTATUS[*]}") == "y\ny\n141 0\n"
 
 
+@pytest.mark.short
 def test_an_offset_is_shared_over_nodes(trio: Cluster) -> None:
     script = """
         file=/var/tmp/offsets
@@ -156,6 +159,7 @@ grep -E '^(SigIgn|SigBlk|NoNewPrivs)' /proc/self/status
 """
 
 
+@pytest.mark.short
 def test_it_is_the_same_process_elsewhere(trio: Cluster) -> None:
     trio.run(2, "tee", "/var/tmp/as-it-is", given=AS_IT_IS.encode())
     script = """
@@ -191,6 +195,7 @@ def test_what_stays_in_the_background_goes_on_writing(trio: Cluster) -> None:
     wait_until(lambda: list_left(trio, 1) == NOTHING_LEFT, "the descriptors' keeper is gone")
 
 
+@pytest.mark.short
 def test_a_daemon_that_is_killed_when_a_command_has_ended_says_so_later(trio: Cluster) -> None:
     set_fault(trio, 2, "body-ended")
     assert bash(trio, 1, "onnode 2 sh -c 'exit 7'; echo $?") == "7\n"
@@ -252,10 +257,12 @@ print("waited")
 """
 
 
+@pytest.mark.short
 def test_a_parent_waits_as_for_any_child(trio: Cluster) -> None:
     assert trio.python(1, WAITS) == "waited\n"
 
 
+@pytest.mark.short
 def test_signals_reach_it_from_every_node(trio: Cluster) -> None:
     for node in (1, 2, 3):
         for name, status in (("TERM", 143), ("KILL", 137), ("USR1", 138)):
@@ -287,6 +294,7 @@ def test_stopped_here_it_is_stopped_there(trio: Cluster) -> None:
     assert bash(trio, 1, script).splitlines()[-1] == "143"
 
 
+@pytest.mark.short
 def test_a_group_is_one_over_nodes(trio: Cluster) -> None:
     script = """
         set -m

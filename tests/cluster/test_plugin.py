@@ -76,7 +76,8 @@ def run_pytest(stranger, text, *words):
 
 def test_the_first_example_of_the_guide(stranger):
     example = re.search("```python\n(.*?)```", (TOP / "docs/guide/testing.md").read_text(), re.S)
-    assert "= 1 passed" in run_pytest(stranger, example[1])
+    said = run_pytest(stranger, example[1])
+    assert "= 1 passed" in said, said
 
 
 def test_failures_under_xdist_report_faults_jobs_and_logs(stranger):

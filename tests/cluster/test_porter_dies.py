@@ -95,6 +95,7 @@ def test_a_queue_whose_heir_loses_its_porter(shared: Cluster) -> None:
             shared.reset(1, 2, 3)
 
 
+@pytest.mark.short
 def test_a_device(shared: Cluster) -> None:
     with acting(shared, 1, 2) as [actor, home]:
         master, _, name = home.do("openpty")
@@ -122,6 +123,7 @@ def test_a_system_v_queue(shared: Cluster) -> None:
         home.do("rmid", ipc.QUEUE, queue)
 
 
+@pytest.mark.short
 def test_a_posix_queue(shared: Cluster) -> None:
     with queues.using(shared, 1, 2) as [actor, home]:
         queue = home.do("open", "/dying", queues.CREAT | queues.RDWR)

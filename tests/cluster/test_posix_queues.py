@@ -34,6 +34,7 @@ def refused(action: Callable[[], object]) -> str:
     return str(caught.value)
 
 
+@pytest.mark.short
 def test_a_name_is_one_queue(trio: Cluster, name: str) -> None:
     with using(trio, 1, 2, 3) as [one, two, three]:
         assert refused(lambda: two.do("open", name)) == "ENOENT"
@@ -226,6 +227,7 @@ def test_children_and_ends(trio: Cluster, name: str) -> None:
             third.do("unlink", name)
 
 
+@pytest.mark.short
 def test_notification(trio: Cluster, name: str) -> None:
     with using(trio, 1, 2, 3) as [home, other, third]:
         queue = home.do("open", name, MAKE)

@@ -103,6 +103,7 @@ def test_every_process_once_and_as_its_own_node_shows_it(trio: Cluster, alices: 
         assert max(counted.values()) == 1, words
 
 
+@pytest.mark.short
 def test_a_process_that_is_not_at_home_is_shown_where_it_runs(trio: Cluster) -> None:
     """Each node shows the process once, and hides its ghost and the stand-ins of its parents."""
     script = "import os, threading; print(os.getpid(), os.getppid(), flush=True); "
@@ -171,6 +172,7 @@ def test_tools_find_it(trio: Cluster, alices: Target) -> None:
     trio.run(1, "pkill", "-0", "-f", "a word")
 
 
+@pytest.mark.short
 def test_where(trio: Cluster, alices: Target) -> None:
     assert trio.run(1, "cat", f"/proc/{alices.pid}/where") == "3\n"
     assert trio.run(1, "cat", "/proc/self/where", "/proc/1/where") == "1\n1\n"

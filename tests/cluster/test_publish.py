@@ -26,6 +26,7 @@ def free_port() -> int:
         return port
 
 
+@pytest.mark.short
 def test_a_published_port_leads_to_its_node(ssi: Ssi) -> None:
     ports = {1: free_port(), 2: free_port()}
     options = [word for n, port in ports.items() for word in ("-p", f"{port}:8000@{n}")]

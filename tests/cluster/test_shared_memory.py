@@ -93,6 +93,7 @@ def test_players_on_two_nodes(trio: Cluster) -> None:
     assert [heard(player).split()[0] for player in players] == ["played"] * 2
 
 
+@pytest.mark.short
 def test_no_addition_is_lost(trio: Cluster) -> None:
     trio.run(1, "truncate", "-s", "4096", "/dev/shm/sum")
     counters = [run(trio, node, "count", "sum", "25") for node in (1, 2, 2, 3)]
@@ -118,6 +119,7 @@ def test_who_waits_can_be_interrupted(trio: Cluster) -> None:
     assert heard(waiter) in {"interrupted", "EINTR"}
 
 
+@pytest.mark.short
 def test_who_waits_moves(trio: Cluster) -> None:
     waiter = run(trio, 1, "wait", "moved")
     assert heard(waiter) == "waits"

@@ -51,6 +51,7 @@ def check_order(cluster: Cluster) -> None:
         )
 
 
+@pytest.mark.short
 def test_shutdown_takes_all_down(duo: Cluster) -> None:
     with attached(duo, 2) as terminal, attached(duo, 1) as other:
         other.expect("login: ")

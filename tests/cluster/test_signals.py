@@ -97,6 +97,7 @@ def alices(trio: Cluster) -> Iterator[Target]:
     target.end()
 
 
+@pytest.mark.short
 def test_a_signal_tells_who_sent_it(trio: Cluster, alices: Target) -> None:
     for node in (1, 3):
         _, sender = call(trio, node, ALICE, "kill", alices.pid, signal.SIGUSR1)
@@ -171,6 +172,7 @@ def test_odd_numbers_are_judged_as_by_the_kernel(trio: Cluster, alices: Target) 
     assert "Traceback" not in (trio.logs / "node1.log").read_text()
 
 
+@pytest.mark.short
 def test_a_group_elsewhere(trio: Cluster) -> None:
     script = "setsid sh -c 'echo $$; sleep 1000 & sleep 1000' </dev/null 2>&1 &"
     group = int(trio.run(2, "sh", "-c", f"{script} sleep 0.5"))

@@ -17,6 +17,7 @@ for number in itertools.count():
 """
 
 
+@pytest.mark.short
 @pytest.mark.parametrize(
     "option",
     ["-m200", *slowly("--disks=2", "--guarded")],

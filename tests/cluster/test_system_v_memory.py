@@ -60,6 +60,7 @@ def see(cluster: Cluster, node: int, memory: int) -> list[str]:
     return next((row for row in rows if row[1] == str(memory)), [])
 
 
+@pytest.mark.short
 def test_a_key_is_one_segment(trio: Cluster, key: int) -> None:
     with using(trio, 1, 2, 3) as [one, two, three]:
         assert refused(lambda: two.do("shmget", key, 4096, 0)) == "ENOENT"
@@ -87,6 +88,7 @@ def test_a_key_is_one_segment(trio: Cluster, key: int) -> None:
         one.do("rmid", MEMORY, memory)
 
 
+@pytest.mark.short
 def test_who_sleeps_in_it_is_woken(trio: Cluster) -> None:
     """A waiter is woken both before and after another node attaches the segment."""
     with using(trio, 1, 1, 2) as [one, other, two]:

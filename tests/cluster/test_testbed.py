@@ -77,10 +77,12 @@ def read_uptime(node):
     return float(node.run("python3", "-Sc", "import time; print(time.monotonic())").stdout)
 
 
+@pytest.mark.short
 def test_a_start_can_wait_for_the_services(cluster):
     assert cluster.run(1, "systemctl", "is-active", "ssh") == "active\n"
 
 
+@pytest.mark.short
 def test_commands(cluster):
     a, b, _ = cluster.nodes
     done = b.run("sh", "-c", "echo $X $PWD; cat >&2", input="ä", env={"X": "1"}, cwd="/etc")
@@ -119,6 +121,7 @@ def test_copies(cluster, source):
     assert (source / "copy").read_text() == "text"
 
 
+@pytest.mark.short
 def test_faults_of_the_test_network_nest(unharmed):
     a, b, c = unharmed.nodes
     with unharmed.cut(a, b):
@@ -160,6 +163,7 @@ def test_a_skew_neither_spreads_nor_is_corrected(unharmed):
     assert all(is_ahead(node, 0) for node in unharmed.nodes)
 
 
+@pytest.mark.short
 def test_a_disk_is_slow_fails_and_loses_unsynced_writes(cluster):
     a, b, _ = cluster.nodes
     with b.slow_disk(0.3):
@@ -182,6 +186,7 @@ def test_the_kernel_has_bridges_netem_and_overlays(cluster):
     assert cluster.node(3).run("unshare", "-mn", "sh", "-ec", CONTAINER).stdout == "below\n"
 
 
+@pytest.mark.short
 def test_a_volume_shows_each_edit_at_once(cluster, source):
     a, b, _ = cluster.nodes
     a.run("tee", "/src/note", input="one")

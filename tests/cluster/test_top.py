@@ -91,6 +91,7 @@ def test_a_user_has_only_his_own_rights_and_needs_no_colours(trio: Cluster) -> N
     trio.run(1, "kill", pid)
 
 
+@pytest.mark.short
 def test_top_ends_when_its_window_is_closed(trio: Cluster) -> None:
     argv = "ssi", "exec", "-c", str(trio.number), "-it", "2", "--", "cluster", "top"
     with contextlib.closing(Display(trio, *argv)) as top:

@@ -8,12 +8,23 @@ import json
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Result, answers, kill_daemon
-
-OWN_CLUSTER = ()
+from support.clusters import Cluster, Result, answers, kill_daemon, started
 
 SLEEP = "ExecStart=/bin/sleep infinity"
 AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
+
+
+@pytest.fixture(scope="module")
+def own(ssi):
+    """Never the pool's cluster: the short tests, too, leave their units."""
+    with started(ssi, 3) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def trio(own):
+    own.reset(1, 2, 3)
+    return own
 
 
 def write_unit(cluster: Cluster, name: str, *lines: str) -> None:
@@ -44,6 +55,7 @@ def wait_logged(cluster: Cluster, name: str, text: str) -> None:
     wait_until(lambda: text in cluster.run(3, "journalctl", "-u", name), f"{name} logs {text!r}")
 
 
+@pytest.mark.short
 def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
     write_unit(
         trio, "one.service", "ExecStartPre=/bin/echo hello from %n", SLEEP,
@@ -114,6 +126,7 @@ def test_units_start_and_stop_in_order_on_their_nodes(trio: Cluster) -> None:
     must(trio, "reset-failed base")
 
 
+@pytest.mark.short
 def test_a_service_restarts_and_outlives_ssid(trio: Cluster) -> None:
     write_unit(
         trio, "forks.service", "Type=forking", "User=nobody", "RuntimeDirectory=forks",
@@ -326,6 +339,7 @@ def test_a_client_of_a_socket_starts_its_service(trio: Cluster) -> None:
     assert trio.try_run(3, "nc", "-z", "node1", "7007").status == 1
 
 
+@pytest.mark.short
 def test_the_next_node_goes_on_with_orders_and_timers(trio: Cluster) -> None:
     for name in "started", "stopped":
         write_unit(trio, f"{name}.service", SLEEP)

@@ -197,6 +197,7 @@ def kill_opener(cluster: Cluster, node: int) -> None:
     cluster.ssi(*words, "kill -9 $(pidof unixopener)")
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("nodes", PAIRS, ids=str)
 def test_credentials(shared: Cluster, path: str, nodes: tuple[int, int]) -> None:
     shared.run(3, "chmod", "755", "/root")
@@ -240,6 +241,7 @@ def test_who_has_come_by_onnode_is_himself(shared: Cluster, path: str) -> None:
         assert out.decode() == f"{pid} welcome\n"
 
 
+@pytest.mark.short
 def test_errors(apart: tuple[Actor, Actor], path: str) -> None:
     server, client = apart
     assert refuses(errno.ENOENT, client, "connect", path)

@@ -226,6 +226,7 @@ def test_console_faults_logs_and_timeline(trio: Cluster, page: Page) -> None:
     assert trio.run(1, "cluster") == "1-3\n"
 
 
+@pytest.mark.short
 def test_nothing_works_without_the_token(trio: Cluster, page: Page) -> None:
     token = page.url.partition("#")[2]
     shell = {"open": "shell", "node": 1, "rows": 24, "columns": 80}

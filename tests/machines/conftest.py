@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Tests of real machines: `make check-machines`."""
+"""Tests of real machines: `make test-all PART=machines`."""
 
 from __future__ import annotations
 
