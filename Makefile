@@ -96,9 +96,10 @@ test-images: test-setup
 	bin/ssi build all
 	$(SUPPORT) support.prepared
 
+# Without minutes, the fuzzers and the soak play one round, on a slow machine as on a fast one.
 test: test-images
-	FUZZ_MINUTES=0.1 $(PYTEST) --short $(PARALLEL) tests --ignore=tests/cluster --ignore=tests/machines
-	SOAK_MINUTES=0.4 $(PYTEST) --short $(PARALLEL) tests/cluster
+	FUZZ_MINUTES=0 $(PYTEST) --short $(PARALLEL) tests --ignore=tests/cluster --ignore=tests/machines
+	SOAK_MINUTES=0 $(PYTEST) --short $(PARALLEL) tests/cluster
 
 test-all: test-images
 	$(SUPPORT) support.parts run --workers=$(WORKERS) --since='$(SINCE)' $(PART)

@@ -74,7 +74,8 @@ def is_missing(cluster: Cluster, node: int, pid: str) -> bool:
 @pytest.mark.parametrize(
     "what",
     [
-        "read", "write", "threads", "several", "protect", "fork", "remap", "signals", "calls",
+        pytest.param("read", marks=pytest.mark.short),
+        "write", "threads", "several", "protect", "fork", "remap", "signals", "calls",
         "start", *slowly("scattered"),
     ],
 )  # fmt: skip
@@ -95,7 +96,6 @@ def test_it_ends_before_all_has_come(trio: Cluster) -> None:
     wait_until(lambda: trio.try_run(1, "pgrep", "-x", "ssi-pages").status == 1, "nothing is kept")
 
 
-@pytest.mark.short
 def test_it_runs_while_it_comes(trio: Cluster) -> None:
     with held(trio, "wait", MANY_MIB) as (pid, process):
         trio.run(1, "sh", "-c", STOP, pid, "2")
