@@ -22,6 +22,7 @@ import zstandard
 
 from ssi.cli.build import building
 from ssi.cli.completion import render_script
+from ssi.common.errors import SsiError
 from ssi.host.build import native
 from ssi.host.build.artifacts import find_artifacts
 from ssi.host.build.digest import digest_file, list_files
@@ -201,4 +202,7 @@ def main(target: Path, *, symbols: bool) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), symbols="--no-symbols" not in sys.argv)
+    try:
+        main(Path(sys.argv[1]), symbols="--no-symbols" not in sys.argv)
+    except SsiError as failure:
+        sys.exit(f"{failure}\n{failure.hint or ''}".strip())

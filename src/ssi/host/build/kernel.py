@@ -103,6 +103,7 @@ def _make_linux(debug: str, report: Report, tree: Path) -> Path:
     report.step(f"compile Linux {read_kernel_version(tree)}")
     # Only make knows how many objects of a complete build are stale: at most all.
     total = OBJECTS if (tree / "linux").exists() else OBJECTS - _count_objects(tree)
+    remove(tree / "vmlinux.unstripped")  # make does not notice a changed script of the link
     compile_tree(tree, make_command(tree, "linux", debug=debug), total, report)
     return tree / "linux"
 
