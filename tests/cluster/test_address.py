@@ -248,6 +248,7 @@ print(port)
 """
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("at", [CLUSTER_ADDRESS, IPV6])
 def test_nobody_is_refused_when_the_balancing_of_a_port_begins(trio: Cluster, at: str) -> None:
     """The director delivers to its own server before IPVS knows the port."""

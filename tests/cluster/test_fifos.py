@@ -101,6 +101,7 @@ def test_open_without_waiting(fifo: str, pair: tuple[Actor, Actor]) -> None:
     assert refuses(errno.ENXIO, writer, "open", fifo, os.O_WRONLY | os.O_NONBLOCK)
 
 
+@pytest.mark.short
 @pytest.mark.parametrize("others", [0, 3], ids=["alone", "beside-opens"])
 def test_a_close_is_complete_when_it_returns(
     trio: Cluster, fifo: str, actors: dict[int, Actor], others: int

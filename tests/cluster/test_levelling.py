@@ -299,6 +299,7 @@ def test_make_stays_on_a_busy_node_and_its_jobs_begin_elsewhere(calm_trio: Clust
     assert job in {"node2", "node3"}
 
 
+@pytest.mark.short
 def test_other_processes_leave_instead_of_a_busy_make(calm_trio: Cluster) -> None:
     calm_trio.run(1, "cp", "/bin/sh", "/var/tmp/make")
     levelled = "env SSI_LOADLEVEL=1"  # as below bash-ll, but the program begins here

@@ -24,6 +24,7 @@ echo >fault.reached) </dev/null >/dev/null 2>&1 &
 
 EMPTY = r"descriptor \d+ is a Unix socket with an unread empty message\n"
 
+SHORT = {"pipe last", "position", "messages SOCK_DGRAM 0 5"}
 CASES = [
     ("pipe last", "dumped", "moved\nnode2 b'last'"),
     ("pair last", "dumped", "moved\nnode2 b'last'"),
@@ -49,7 +50,9 @@ CASES = [
 
 
 @pytest.mark.parametrize(
-    ("case", "point", "outcome"), CASES, ids=[" ".join(case[:2]).strip() for case in CASES]
+    ("case", "point", "outcome"),
+    [pytest.param(*one, marks=pytest.mark.short) if one[0] in SHORT else one for one in CASES],
+    ids=[" ".join(case[:2]).strip() for case in CASES],
 )
 def test_a_move(trio, case, point, outcome):
     if point:

@@ -168,6 +168,7 @@ def test_names_are_those_of_home(trio: Cluster) -> None:
     assert "Read-only" in trio.try_run(1, "onnode", "2", "touch", "/dev/new").err
 
 
+@pytest.mark.short
 def test_what_is_alike_is_here(trio: Cluster) -> None:
     assert trio.run(1, "onnode", "2", "python3", "-c", ALIKE, "2") == "at once\n"
     # The same holds for a process that is back at home.

@@ -85,6 +85,7 @@ def test_reboot_starts_all_nodes_again(duo: Cluster) -> None:
         terminal.log_in()
 
 
+@pytest.mark.short
 def test_a_node_that_fails_at_a_reboot_takes_no_other_node_along(duo: Cluster) -> None:
     before = duo.status()[2]["pid"]
     duo.try_run(1, "reboot")
