@@ -17,6 +17,7 @@ from ssi.node.base import faults
 from ssi.node.base.caller import MAX_PID, read_caller, read_memory
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import find_start
+from ssi.node.base.waiting import wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.cluster.ics.server import Call
@@ -24,6 +25,7 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.process import inquiries
 from ssi.node.process.inquiries import NOBODY, Inquiry, Refusal, Reply, Signal, reply_to
 from ssi.node.process.jobcontrol import group_of, list_group, list_people, session_of
+from ssi.node.process.lineages import ARRIVES_S
 from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
 from ssi.node.process.location import Locator
 from ssi.node.process.signals import INFO_SIZE, MAX_SIGNAL, Sending, send
@@ -111,7 +113,7 @@ class Foreign:
         `answer` may raise ProcessLookupError or Refusal.
         """
 
-        async def pass_on(request: R, _: Call) -> Reply:
+        async def pass_on(request: R, call: Call) -> Reply:
             if isinstance(request, Signal) and self._is_another(request):
                 return NOBODY
             if isinstance(request, Signal) and (reply := await self._await_move(request)):
@@ -122,6 +124,8 @@ class Foreign:
                     there = await self._ask_started(request)
                 except NodeLost:
                     there = NOBODY
+                if there.error == errno.ESRCH and await self._has_come_home(request):
+                    return await pass_on(request, call)
                 # An ended process is a zombie until reaped, and a zombie accepts signals.
                 return TAKEN if there.error == errno.ESRCH and type(request) is Signal else there
             if self._locator.only_holds_pid(request.pid):
@@ -135,6 +139,17 @@ class Foreign:
             return dataclasses.replace(reply, node=self._locator.node)
 
         return pass_on
+
+    async def _has_come_home(self, request: Inquiry) -> bool:
+        """Wait out the arrival of a process that its source has let go; return whether it is here.
+
+        A signal has followed the process already (`_ask_started`).
+        """
+        if isinstance(request, Signal):
+            return False
+        locator = self._locator
+        await wait_until(lambda: request.pid not in locator.arriving, timeout_s=ARRIVES_S)
+        return not locator.is_ghost(request.pid)
 
     async def _await_move(self, request: Signal) -> Reply | None:
         """Hold back a signal to a frozen body; return the reply if the signal has ended the body.
