@@ -25,6 +25,13 @@ LOGGER = f"{PREFIX}log."
 Sockets = Sequence[tuple[str, int]]
 """The descriptors that a service gets from socket units, with their names."""
 
+# At a boot, syslogd may start after the unit. The pipe keeps the output for up to 10 s.
+_LOG = f"""
+tries=0
+until [ -S /dev/log ] || [ $((tries += 1)) -gt 40 ]; do sleep 0.25; done
+exec {BIN}/logger --socket-errors=off -p daemon.info -t "$1"
+"""
+
 
 class Commands:
     """The commands of one unit. A logger is a job of the launcher, so output outlives ssid."""
@@ -42,7 +49,7 @@ class Commands:
     async def _open_log(self, unit: Unit, null: int) -> int:
         if self._log < 0:
             reading, self._log = os.pipe()
-            argv = ["logger", "--socket-errors=off", "-p", "daemon.info", "-t", unit.tag]
+            argv = ["sh", "-c", _LOG, "logger", unit.tag]
             try:
                 key = LOGGER + secrets.token_hex(8)
                 await self._supervisor.start(
