@@ -133,7 +133,7 @@ def test_fsync_covers_the_write_of_another_node(duo: Cluster, tmp_path: Path) ->
         assert case.communicate(b"\n", timeout=60)[0] == b"ok\n"
 
 
-@pytest.mark.slow
+@pytest.mark.short
 def test_requests_for_a_removed_node(duo: Cluster) -> None:
     duo.reset(1, 2)
     script = (CASES / "dlm-lost-with-node.sh").read_text()

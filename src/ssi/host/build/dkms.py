@@ -55,9 +55,6 @@ def _unpack(deb: Path, version: str, sources: Path) -> None:
     unpack_source(deb, sources, *(f"*/fs/{module}" for module in MODULES))
     for fix in _list_fixes():
         apply_patch(fix, sources, version)
-    if "bool locked" not in (sources / "fs/dlm/config.h").read_text():  # a newer parameter
-        lock = sources / "fs/dlm/lock.c"
-        lock.write_text(lock.read_text().replace("(nodeid, &seq, false)", "(nodeid, &seq)"))
     for module in MODULES:
         with (sources / f"fs/{module}/main.c").open("a") as main:
             main.write('MODULE_VERSION("ssi");\n')  # ssid recognises the module by this
