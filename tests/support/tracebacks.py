@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Errors that a daemon has met and only its log tells of: a test must not pass over them."""
+"""Errors that a daemon or a kernel has met and only its log tells of: they fail the test."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from ssi.common.logfile import Tail
 from ssi.common.logline import parse_line
 
 BEGINS = "Traceback (most recent call last):"
+KERNEL_BUG = "BUG: "
+"""A kernel goes on after some of these reports, and may hang much later."""
 MOST = 60
 """Lines of one that are shown."""
 
@@ -29,7 +31,7 @@ class Tracebacks:
             new = self._tails[path].read_lines()
             lines = [line for text in new if (line := parse_line(text))]
             for index, line in enumerate(lines):
-                if line.text.endswith(BEGINS):
+                if line.text.endswith(BEGINS) or line.text.startswith(KERNEL_BUG):
                     # The line before says what the daemon was doing.
                     part = lines[max(0, index - 1) : index + MOST]
                     found.append("\n".join(f"{path.name}: {one.text}" for one in part))
