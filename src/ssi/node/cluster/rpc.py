@@ -20,6 +20,8 @@ TIMEOUT_S = 30.0
 FOREVER_S = 1e9
 AGAIN_S = 0.2
 LATELY_S = 60.0
+AFTER_ERRORS_S = (0.2, 1.0, 5.0)
+"""The pauses of `insist`. A node may lack memory or descriptors for a moment."""
 
 
 class Rpc:
@@ -96,6 +98,24 @@ class Rpc:
             return await self.ask(node, request)
         except NodeLost:
             return default
+
+    async def insist(self, node: int, request: Request[A]) -> A:
+        """Return the answer as `ask` does, but log each error of a living node, and ask again.
+
+        For a caller that has no user to whom it could pass an error. Raises the last error.
+        """
+        pauses_s = list(AFTER_ERRORS_S)
+        while True:
+            try:
+                return await self.ask(node, request)
+            except NodeLost:
+                raise
+            except SsiError as error:
+                if not pauses_s:
+                    logger.exception("node%d, %s: giving up", node, request.KIND)
+                    raise
+                logger.warning("node%d, %s: %s; asking again", node, request.KIND, error)
+            await asyncio.sleep(pauses_s.pop(0))
 
     async def tell(self, node: int, request: Request[None]) -> None:
         """Wait until `node` has answered, or is dead."""

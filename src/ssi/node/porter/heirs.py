@@ -124,12 +124,12 @@ class Heirs:
 
     async def gather(self, *dead: Home) -> list[Snapshot]:
         """Return the latest snapshot on any node of each object of dead nodes, newest first."""
-        latest: dict[int, tuple[int, int]] = {}
+        copies: dict[int, set[tuple[int, int]]] = {}
         for node, home in itertools.product([*self._rpc.others, self._rpc.node], dead):
             with contextlib.suppress(SsiError):
                 for number, version in await self._list(node, home):
-                    latest[number] = max(latest.get(number, (0, 0)), (version, node))
-        found = [await self._fetch(n, version, at) for n, (version, at) in latest.items()]
+                    copies.setdefault(number, set()).add((version, node))
+        found = [await self._fetch_latest(number, some) for number, some in copies.items()]
         return sorted((one for one in found if one), key=lambda one: one.version, reverse=True)
 
     async def _list(self, node: int, dead: Home) -> list[tuple[int, int]]:
@@ -137,24 +137,31 @@ class Heirs:
         listed: list[tuple[int, int]] = []
         while True:
             after = listed[-1][0] if listed else 0
-            found = await self._rpc.ask(node, self._list_request(dead, after))
+            found = await self._rpc.insist(node, self._list_request(dead, after))
             listed += found
             if len(found) < MAX_LISTED:
                 return listed
 
-    async def _fetch(self, number: int, version: int, node: int) -> Snapshot | None:
-        data = b""
-        with contextlib.suppress(SsiError):
-            while True:
-                request = self._fetch_request(number, version, len(data))
-                piece = await self._rpc.ask(node, request)
-                if piece is None or not piece.data:
-                    break
-                data += piece.data
-                if len(data) >= piece.size:
-                    return Snapshot.load(piece.owner, data)
-        logger.error("the heir cannot recreate an object: node%d did not send its snapshot", node)
+    async def _fetch_latest(self, number: int, copies: set[tuple[int, int]]) -> Snapshot | None:
+        """Return the latest of the `copies`, versions with their nodes, that is still to be had."""
+        for version, node in sorted(copies, reverse=True):
+            try:
+                return await self._fetch(number, version, node)
+            except SsiError as error:
+                logger.warning("%s %x, version %d: %s", self._name, number, version, error)
+        logger.error("%s %x is lost: no node has sent its snapshot", self._name, number)
         return None
+
+    async def _fetch(self, number: int, version: int, node: int) -> Snapshot | None:
+        """Return one node's snapshot; raises SsiError."""
+        data = b""
+        while True:
+            piece = await self._rpc.insist(node, self._fetch_request(number, version, len(data)))
+            if piece is None or not piece.data:
+                raise SsiError(f"node{node} no longer has the snapshot")
+            data += piece.data
+            if len(data) >= piece.size:
+                return Snapshot.load(piece.owner, data)
 
     async def make(self, one: Snapshot, value: int = 0) -> Frame | None:
         """Recreate an object here and send its snapshot to the other nodes; None on failure."""

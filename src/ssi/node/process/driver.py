@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Concatenate
@@ -19,6 +20,8 @@ from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lifecycle.effects import Do, Effect, Send
 from ssi.node.process.lifecycle.table import P, R, Table
+
+logger = logging.getLogger(__name__)
 
 DIRECTORY = Path("/run/ssi")
 
@@ -40,6 +43,7 @@ class Driver(Table[R]):
             try:
                 record = wire.load(kind, json.loads(read_line(path)))
             except (ValueError, SsiError):
+                logger.exception("the record %s is dropped", path)
                 path.unlink()
                 continue
             self._files[record] = str(path)
@@ -85,8 +89,9 @@ class Driver(Table[R]):
 
     async def _send(self, record: R, send: Send, event: Callable[[R, Send, object], R]) -> None:
         answer = None
+        # A request that fails for good must not hold back the next one, which may be a kill.
         with contextlib.suppress(SsiError):
-            answer = await self._rpc.ask(send.node, send.request) if send.node else None
+            answer = await self._rpc.insist(send.node, send.request) if send.node else None
         self.apply(record, event, send, answer)
 
     async def wait_for(self, true: Callable[[], bool], *, timeout_s: float | None = None) -> bool:

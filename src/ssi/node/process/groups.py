@@ -8,7 +8,7 @@ import contextlib
 import os
 from collections.abc import Iterable, Sequence
 
-from ssi.common.errors import SsiError
+from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.caller import Pid
 from ssi.node.base.pids import origin_of, reserve
 from ssi.node.base.processes import list_pids
@@ -75,7 +75,7 @@ class Groups(Driver[Peer]):
             if new := _select(home, numbers - peer.reported):
                 # A home that is down asks after its return.
                 with contextlib.suppress(SsiError):
-                    await self._rpc.ask(home, GroupsUsed(new))
+                    await self._rpc.insist(home, GroupsUsed(new))
                     self.apply(peer, life.on_reported, new, listings)
 
     async def _answer_list(self, _: ListGroups, call: Call) -> list[int]:
@@ -98,9 +98,12 @@ class Groups(Driver[Peer]):
         """Learn which numbers of this node `node` uses now."""
         peer = self._get_peer(node)
         self.apply(peer, life.on_ask)
-        numbers = []
-        with contextlib.suppress(SsiError):
-            numbers = _select(self._rpc.node, await self._rpc.ask(node, ListGroups()))
+        try:
+            numbers = _select(self._rpc.node, await self._rpc.insist(node, ListGroups()))
+        except NodeLost:
+            numbers = []
+        except SsiError:
+            return  # the numbers stay reserved
         self.apply(peer, life.on_listed, numbers)
 
     async def run(self) -> None:

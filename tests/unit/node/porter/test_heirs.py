@@ -27,13 +27,13 @@ class Nodes:
 
     def __init__(self, directory: Path) -> None:
         self._handlers: dict[int, dict[str, Handler]] = {}
-        self._lost: set[int] = set()
+        self._lost: dict[int, str] = {}
         self.directories = {node: directory / str(node) for node in (1, 2)}
         self.heirs = {node: self._make(node) for node in (1, 2)}
 
     def _make(self, node: int) -> Heirs:
         handlers = self._handlers[node] = {}
-        rpc: Any = SimpleNamespace(node=node, others=[3 - node], ask=self._ask)
+        rpc: Any = SimpleNamespace(node=node, others=[3 - node], ask=self._ask, insist=self._ask)
         cluster: Any = SimpleNamespace(
             known=SimpleNamespace(view=View()), changes=Changes(), wait_known=_settle
         )
@@ -42,12 +42,12 @@ class Nodes:
         snapshots = Snapshots(Kind.QUEUE, self.directories[node])
         return Heirs(Kind.QUEUE, snapshots, porter, cluster, rpc, ics)
 
-    def lose(self, node: int) -> None:
-        """Have a node die."""
-        self._lost.add(node)
+    def lose(self, node: int, before: str = "list") -> None:
+        """Have a node die before this request."""
+        self._lost[node] = f"queue-{before}"
 
     async def _ask(self, node: int, request: Request[Any]) -> Any:
-        if node in self._lost:
+        if self._lost.get(node) == request.KIND:
             raise NodeLost("it died")
         assert request.KIND.startswith("queue-")
         call: Any = SimpleNamespace(payload=wire.decode(wire.encode(request)))
@@ -93,3 +93,11 @@ def test_a_node_that_dies_meanwhile_is_left_out(tmp_path: Path) -> None:
     nodes.store(2, 7, 3, b"lost")
     nodes.lose(2)
     assert nodes.gather() == [(7, b"older")]
+
+
+def test_the_next_holder_is_asked_if_the_first_dies_before_the_fetch(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path)
+    for node in 1, 2:
+        nodes.store(node, 7, 5, b"kept")
+    nodes.lose(2, before="fetch")
+    assert nodes.gather() == [(7, b"kept")]

@@ -79,7 +79,7 @@ class Ends(FarEnds[End]):
         self._given_up.add(number)
         if node:
             with contextlib.suppress(SsiError):
-                await self._rpc.ask(node, CancelOpen(number))
+                await self._rpc.insist(node, CancelOpen(number))
 
     async def _release(self, request: Request) -> bytes:
         """Close an end after its last descriptor, and wait for the close.

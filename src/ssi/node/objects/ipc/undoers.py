@@ -7,11 +7,10 @@ The porter makes a file for each process, so the next ssid finds the processes t
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 from pathlib import Path
 
-from ssi.common.errors import SsiError
+from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.caller import Pid
 from ssi.node.base.exits import wait_status
 from ssi.node.base.processes import start_of
@@ -81,9 +80,10 @@ class Undoers:
                 await self._porter.do_for(owner, frame)
 
     async def _has_ended(self, node: int, pid: int) -> bool:
-        with contextlib.suppress(SsiError):
-            return await self._rpc.ask(node, HasEnded(pid))
-        return True
+        try:
+            return await self._rpc.insist(node, HasEnded(pid))
+        except SsiError as error:
+            return isinstance(error, NodeLost)
 
 
 def _is_same(pid: int, path: Path) -> bool:

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""An error of a living node is not its death."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from ssi.common.errors import SsiError
+from ssi.node.cluster import rpc
+from ssi.node.objects.ipc.undoers import HasEnded, Undoers
+from ssi.node.process.driver import Driver
+
+
+@pytest.fixture
+def connect(monkeypatch):
+    """Makes an Rpc whose node 2 gives these answers, and then only errors."""
+    monkeypatch.setattr(rpc, "AFTER_ERRORS_S", (0, 0), raising=False)
+
+    def connect(*answers, alive=(1, 2)):
+        left = list(answers)
+
+        async def ask(*_, **__):
+            answer = left.pop(0) if left else SsiError("too many open files")
+            if isinstance(answer, SsiError):
+                raise answer
+            return answer
+
+        cluster = SimpleNamespace(known=SimpleNamespace(view=SimpleNamespace(alive=alive)))
+        return rpc.Rpc(cluster, SimpleNamespace(ask=ask))
+
+    return connect
+
+
+@pytest.mark.parametrize(("alive", "has_ended"), [((1, 2), False), ((1,), True)])
+def test_only_a_death_undoes_a_semaphore(connect, caplog, alive, has_ended):
+    undoers = SimpleNamespace(_rpc=connect(alive=alive))
+    assert asyncio.run(Undoers._has_ended(undoers, 2, 100)) == has_ended
+    assert ("too many open files" in caplog.text) != has_ended
+
+
+def test_a_refused_request_of_the_process_table_is_sent_again(connect):
+    answers = []
+    driver = SimpleNamespace(
+        _rpc=connect(SsiError("no memory"), "taken"), apply=lambda *args: answers.append(args[-1])
+    )
+    asyncio.run(Driver._send(driver, None, SimpleNamespace(node=2, request=HasEnded(100)), None))
+    assert answers == ["taken"]
