@@ -44,6 +44,18 @@ def test_a_bind_mount_is_on_all_nodes(trio: Cluster) -> None:
     assert find_mounted(trio, "/srv/b") == []
 
 
+def test_no_flag_makes_a_shared_mount_local(trio: Cluster) -> None:
+    sh(trio, 1, "mkdir -p /srv/a /srv/b")
+    refused = trio.try_run(1, "mount", "--bind", "--options-mode=ignore", "/srv/a", "/srv/b")
+    assert (refused.status, find_mounted(trio, "/srv/b")) == (1, [])
+    assert "/bin/mount acts on this node alone" in refused.err
+    sh(trio, 1, "mount -i --bind --read-write --make-rslave /srv/a /srv/b")
+    assert find_mounted(trio, "/srv/b") == [1, 2, 3]
+    assert trio.run(3, "findmnt", "-no", "PROPAGATION", "/srv/b") == "private,slave\n"
+    trio.run(2, "umount", "/srv/b")
+    assert find_mounted(trio, "/srv/b") == []
+
+
 def test_a_mount_that_is_busy_on_one_node_stays_on_all(trio: Cluster) -> None:
     sh(trio, 1, "mkdir -p /srv/a /srv/b; mount --bind /srv/a /srv/b")
     pid = sh(trio, 3, "cd /srv/b; sleep 600 >/dev/null 2>&1 & echo $!").strip()

@@ -11,6 +11,7 @@ import stat
 import struct
 
 from ssi.common.errors import ProtocolError
+from ssi.common.textfile import decode_text
 from ssi.node.base.libc import LIBC, syscall
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.cluster.state.objects import Table, check_name
@@ -75,7 +76,7 @@ def read_configuration(path: str) -> str:
         if status.st_size > MAX_CONFIGURATION:
             raise OSError(errno.EFBIG, os.strerror(errno.EFBIG))
         if stat.S_ISREG(status.st_mode):
-            return os.fsdecode(os.read(file, status.st_size))
+            return decode_text(os.read(file, status.st_size))
     return ""
 
 

@@ -35,10 +35,10 @@ from ssi.node.services.mounts.service import (
     MountService,
     read_fstab,
 )
-from ssi.node.services.mounts.words import MOUNT, UMOUNT, Words, parse_words
+from ssi.node.services.mounts.words import MOUNT, UMOUNT, FlagError, Words, parse_words
 from ssi.node.userland.root import USERLAND
 
-FAILED = 32  # as mount(8) has it
+MISUSED, FAILED = 1, 32  # as mount(8) has them
 PLAIN, OWN = 100, 101
 """After OWN the script says that the command has acted on one node."""
 
@@ -83,13 +83,15 @@ class MountCommands:
 
     async def _carry_out(self, typed: Typed) -> Outcome:
         is_mount = typed.argv[0] == "mount"
-        words = parse_words(typed.argv[1:], MOUNT if is_mount else UMOUNT)
-        if (words and words.changes_nothing) or not await self._is_in_userland(typed.pid):
+        if not await self._is_in_userland(typed.pid):
             return Outcome(PLAIN)
-        if not words:
-            return Outcome(OWN)
         try:
+            words = parse_words(typed.argv[1:], MOUNT if is_mount else UMOUNT)
+            if words.changes_nothing:
+                return Outcome(PLAIN)
             return await (self._mount if is_mount else self._umount)(words, typed)
+        except FlagError as error:
+            return Outcome(MISUSED, [f"{error}; /bin/{typed.argv[0]} acts on this node alone"])
         except SsiError as error:
             return Outcome(FAILED, str(error).split("\n"))
 
@@ -142,13 +144,17 @@ class MountCommands:
         line = await self._service.resolve(line, typed.cwd)
         if not line.nodes and not await self._service.find_shared(line):
             return Outcome(OWN)
+        words.check_passable()
         return await self._mount_line(line)
 
     async def _mount_listed(self, words: Words, cwd: str) -> Outcome:
+        if words.only_propagates:
+            return Outcome(OWN)
         names = {words.operands[0], await self._local.resolve(words.operands[0], cwd)}
         lines, _ = await read_fstab()
         for line in lines:
             if names & {line.mount.target, line.mount.source}:
+                words.check_passable()
                 mount = fstab.add_options(line.mount, words.options)
                 resolved = await self._service.resolve(dataclasses.replace(line, mount=mount))
                 return await self._mount_line(resolved)
@@ -157,6 +163,7 @@ class MountCommands:
     async def _mount_all(self, words: Words) -> Outcome:
         if words.options or words.operands:
             raise SsiError("-a takes neither options nor paths in a cluster")
+        words.check_passable()
         lines, errors = await read_fstab()
         for line in lines:
             if not line.mount.has("noauto") and words.selects(line.mount.kind):
@@ -210,6 +217,7 @@ class MountCommands:
     async def _remount(self, words: Words, cwd: str) -> Outcome:
         target = await self._local.resolve(words.operands[-1], cwd)
         if known := await self._find_shared(target):
+            words.check_passable()
             async with self._local.turn:
                 await self._service.publish(fstab.add_options(known, words.options))
             await self._confirm(target, PutMount(known))
@@ -230,6 +238,7 @@ class MountCommands:
         recursive = "recursive" in words.flags
         if not any(kernel.is_below(one.target, target) for one in table for target in targets):
             return Outcome(PLAIN)
+        words.check_passable()
         for target in targets:
             below = {
                 one.target

@@ -4,27 +4,78 @@
 from __future__ import annotations
 
 import getopt
+import re
 from collections.abc import Mapping, Sequence
 
+from ssi.common.errors import UsageError
 from ssi.common.wire import Value
 
+_PROPAGATIONS = {
+    f"make-{prefix}{kind}": prefix + kind
+    for prefix in ("", "r")
+    for kind in ("shared", "slave", "private", "unbindable")
+}
+
+# The long names, with their letters. A name that ends in "=" takes a value.
 _COMMON = {
-    "a": "all", "c": "no-canonicalize", "h": "help", "n": "no-mtab", "v": "verbose",
-    "V": "version", "N:": "namespace=",
-}  # fmt: skip
+    "all": "a",
+    "help": "h",
+    "internal-only": "i",
+    "namespace=": "N",
+    "no-canonicalize": "c",
+    "no-mtab": "n",
+    "read-only": "r",
+    "test-opts=": "O",
+    "types=": "t",
+    "verbose": "v",
+    "version": "V",
+}
 MOUNT = _COMMON | {
-    "B": "bind", "R": "rbind", "r": "read-only", "w": "rw", "m": "mkdir", "f": "fake",
-    "l": "show-labels", "s": "sloppy", "o:": "options=", "t:": "types=", "L:": "label=",
-    "U:": "uuid=", "": "source=", " ": "target=",
-}  # fmt: skip
+    "bind": "B",
+    "fake": "f",
+    "fork": "F",
+    "fstab=": "T",
+    "label=": "L",
+    "mkdir": "m",
+    "move": "M",
+    "options=": "o",
+    "rbind": "R",
+    "rw": "w",
+    "show-labels": "l",
+    "sloppy": "s",
+    "uuid=": "U",
+    **dict.fromkeys(_PROPAGATIONS, ""),
+    **dict.fromkeys(("read-write", "ro", "source=", "target=", "target-prefix="), ""),
+    **dict.fromkeys(("map-groups=", "map-users=", "onlyonce"), ""),
+    **dict.fromkeys(("options-mode=", "options-source=", "options-source-force"), ""),
+}
 UMOUNT = _COMMON | {
-    "l": "lazy", "f": "force", "R": "recursive", "d": "detach-loop", "q": "quiet", "": "fake",
-}  # fmt: skip
+    "all-targets": "A",
+    "detach-loop": "d",
+    "fake": "",
+    "force": "f",
+    "lazy": "l",
+    "quiet": "q",
+    "recursive": "R",
+}
+
+_NOT_PASSED = re.compile("internal-only|test-opts|all-targets|map-.*|options-.*")
+"""The flags that ssid cannot pass to the other nodes."""
+_REDIRECTING = {"fstab", "target-prefix"}
+"""With these flags, ssid cannot tell which mount is meant."""
 
 _AS_OPTION = {
-    "bind": "bind", "rbind": "rbind", "read-only": "ro", "rw": "rw", "mkdir": "X-mount.mkdir",
-}  # fmt: skip
+    **{name: name for name in ("bind", "rbind", "move", "ro", "rw")},
+    **_PROPAGATIONS,
+    "read-only": "ro",
+    "read-write": "rw",
+    "mkdir": "X-mount.mkdir",
+}
 _AS_TAG = {"label": "LABEL=", "uuid": "UUID=", "source": ""}
+
+
+class FlagError(UsageError):
+    """A flag is unknown, or would have another effect than on one machine."""
 
 
 class Words(Value):
@@ -42,6 +93,18 @@ class Words(Value):
         lists = not self.operands and "all" not in self.flags
         return lists or not {"help", "version", "fake", "namespace"}.isdisjoint(self.flags)
 
+    @property
+    def only_propagates(self) -> bool:
+        """Whether the command changes nothing but the propagation of an existing mount."""
+        return len(self.operands) == 1 and {*self.options.split(",")} <= {*_PROPAGATIONS.values()}
+
+    def check_passable(self) -> None:
+        """Raise FlagError if ssid cannot carry out the command on other nodes."""
+        is_bind = not {"bind", "rbind"}.isdisjoint(self.options.split(","))
+        for name in filter(_NOT_PASSED.fullmatch, self.flags):
+            if not (is_bind and name == "internal-only"):  # a bind mount has no helper
+                raise FlagError(f"--{name} is not supported for a mount of several nodes")
+
     def selects(self, kind: str) -> bool:
         """Return whether -a mounts this type: -t lists the types, or after "no" the others."""
         types = self.flags.get("types", "no")
@@ -49,16 +112,19 @@ class Words(Value):
         return kind != "swap" and is_listed != types.startswith("no")
 
 
-def parse_words(argv: Sequence[str], known: Mapping[str, str]) -> Words | None:
-    """Return a command line of MOUNT or UMOUNT; None if it has a flag that is not known."""
+def parse_words(argv: Sequence[str], known: Mapping[str, str]) -> Words:
+    """Return a command line of MOUNT or UMOUNT; raises FlagError for a flag that is not known."""
+    names = {f"-{letter}": name for name, letter in known.items() if letter}
+    letters = "".join(flag[1] + (":" if "=" in name else "") for flag, name in names.items())
+    # getopt knows no optional value.
+    argv = [re.sub(r"^(--mkdir=|-m(?=\d))", "-oX-mount.mkdir=", word) for word in argv]
     try:
-        pairs, operands = getopt.gnu_getopt(
-            list(argv), "".join(known).replace(" ", ""), list(known.values())
-        )
-    except getopt.GetoptError:
-        return None
-    names = {f"-{short.rstrip(':')}": name.rstrip("=") for short, name in known.items()}
-    named = [(names.get(flag, flag[2:]), value) for flag, value in pairs]
+        pairs, operands = getopt.gnu_getopt(list(argv), letters, list(known))
+    except getopt.GetoptError as error:
+        raise FlagError(error.msg) from error
+    named = [(names.get(flag, flag).strip("-="), value) for flag, value in pairs]
+    for name in _REDIRECTING & dict(named).keys():
+        raise FlagError(f"--{name} is not supported in a cluster")
     options = [
         _AS_OPTION.get(name, value) for name, value in named if name in {"options", *_AS_OPTION}
     ]

@@ -88,7 +88,7 @@ def test_command_lines():
     assert words.flags["types"] == "none"
     assert parse_words(["-L", "x", "/b"], MOUNT).operands == ["LABEL=x", "/b"]
     assert set(parse_words(["-lf", "/b"], UMOUNT).flags) == {"lazy", "force"}
-    assert parse_words(["--make-private", "/b"], MOUNT) is None
+    assert parse_words(["--make-private", "/b"], MOUNT).only_propagates
     for argv in ["-l"], ["-t", "nfs"], ["--help"], ["-f", "a", "/b"]:
         assert parse_words(argv, MOUNT).changes_nothing
 
@@ -150,3 +150,24 @@ def test_the_first_mount_on_a_target_stays_and_the_table_is_bounded():
     for number in range(2 * MAX_MOUNTS):
         state = state.apply(PutMount(Mount("a", f"/{number}"))).apply(RemoveMount(f"/x{number}"))
     assert len(state.mounts.table) == len(state.mounts.unmounted) == MAX_MOUNTS
+
+
+@pytest.mark.parametrize(
+    ("flag", "options"),
+    [
+        ("--make-rslave", "bind,rslave"),
+        ("--read-write", "bind,rw"),
+        ("--mkdir=700", "bind,X-mount.mkdir=700"),
+        ("-i", "bind"),
+    ],
+)
+def test_a_flag_reaches_all_nodes(flag, options):
+    words = parse_words(["--bind", flag, "/a", "/b"], MOUNT)
+    words.check_passable()
+    assert (words.options, words.only_propagates) == (options, False)
+
+
+@pytest.mark.parametrize("flag", ["--novel", "-i", "--target-prefix=/c", "--options-mode=ignore"])
+def test_any_other_flag_is_refused(flag):
+    with pytest.raises(UsageError):
+        parse_words([flag, "server:/a", "/b"], MOUNT).check_passable()
