@@ -78,6 +78,16 @@ def copy_disk(source: Path, target: Path, *, private: bool = False) -> None:
         partial.unlink(missing_ok=True)
 
 
+def sync_paths(*paths: Path) -> None:
+    """Make the data of files, or the names in directories, survive a power failure."""
+    for path in paths:
+        fd = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(fd)
+        finally:
+            os.close(fd)
+
+
 def is_root_image(path: Path) -> bool:
     """Return whether `path` is a file with GFS2."""
     if not (path.is_file() and os.access(path, os.R_OK)):

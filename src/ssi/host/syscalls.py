@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""System calls that the module `os` lacks in a Python for old C libraries, such as conda's."""
+"""System calls that the module `os` lacks, always or in a Python such as conda's."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ import ctypes
 import errno
 import os
 
-SYS_MEMFD_CREATE, SYS_PIDFD_OPEN = 319, 434
+SYS_RENAMEAT2, SYS_MEMFD_CREATE, SYS_PIDFD_OPEN = 316, 319, 434
 """The numbers of x86_64."""
 
+AT_FDCWD = -100
 MFD_CLOEXEC = 1
+RENAME_EXCHANGE = 2
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -32,3 +34,8 @@ def pidfd_open(pid: int) -> int:
     if not 0 < pid < 1 << 31:  # ctypes would cut the number
         raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
     return _call(SYS_PIDFD_OPEN, pid, 0)
+
+
+def exchange(one: os.PathLike[str], other: os.PathLike[str]) -> None:
+    """Let two files or directories change places at once; EINVAL if the file system cannot."""
+    _call(SYS_RENAMEAT2, AT_FDCWD, os.fsencode(one), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE)

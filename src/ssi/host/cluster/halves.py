@@ -7,7 +7,7 @@ import os
 
 from ssi.common.half import read_half
 from ssi.host.cluster.spec import ClusterPlace
-from ssi.host.disk import PRIVATE, copy_disk
+from ssi.host.disk import PRIVATE, copy_disk, sync_paths
 
 TAIL = 1 << 20
 """Space behind the file system for md's superblock and bitmap."""
@@ -30,7 +30,10 @@ def merge_halves(place: ClusterPlace) -> None:
         return
     if place.root.exists() and (size := second.stat().st_size) == place.root.stat().st_size:
         if read_half(second) > read_half(place.root):
-            copy_disk(second, place.root)
-            place.root.chmod(PRIVATE)
+            newer = place.root.with_suffix(".newer")
+            copy_disk(second, newer, private=True)
+            sync_paths(newer)
+            newer.rename(place.root)
         os.truncate(place.root, size - TAIL)
+        sync_paths(place.root, place.state)
     second.unlink()

@@ -14,7 +14,7 @@ from ssi.host.cluster.halves import merge_halves
 from ssi.host.cluster.spec import ClusterPlace
 from ssi.host.cluster.stopping import is_alive
 from ssi.host.cluster.strays import end_strays
-from ssi.host.disk import lock_disk, try_lock
+from ssi.host.disk import lock_disk, sync_paths, try_lock
 
 INCOMING = "incoming"
 """A complete directory of files that are to replace the cluster's."""
@@ -73,6 +73,7 @@ def settle_disks(place: ClusterPlace) -> None:
     """Finish a restore, and merge a mirror's halves. An interrupted call may be repeated."""
     incoming, link = place.state / INCOMING, place.state / "link.partial"
     if (incoming / place.spec.name).exists():
+        sync_paths(place.state)
         for file in incoming.iterdir():
             link.unlink(missing_ok=True)
             link.hardlink_to(file)
@@ -80,7 +81,9 @@ def settle_disks(place: ClusterPlace) -> None:
         for disk in list_disks(place.state):
             if not (incoming / disk.name).exists():
                 disk.unlink()
+        sync_paths(place.state)
         (incoming / place.spec.name).unlink()
+        sync_paths(incoming)
     shutil.rmtree(incoming, ignore_errors=True)
     merge_halves(place)
 

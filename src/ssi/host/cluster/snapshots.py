@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import os
 import re
 import shutil
 import time
@@ -21,7 +20,8 @@ from ssi.host.cluster.remote import Manner, run_command
 from ssi.host.cluster.requests import Pause, Status, Steer
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.cluster.stopping import crash_nodes, listens
-from ssi.host.disk import copy_disk, explain_full_disk, try_lock
+from ssi.host.disk import copy_disk, explain_full_disk, sync_paths, try_lock
+from ssi.host.syscalls import exchange
 
 SYNC_S = 120
 
@@ -82,9 +82,17 @@ def _copy_disks(source: Path, target: Path) -> None:
 
 
 def _sync(directory: Path) -> None:
-    for file in directory.iterdir():
-        with file.open("rb") as opened:
-            os.fsync(opened.fileno())
+    sync_paths(*directory.iterdir(), directory)
+
+
+def _replace(new: Path, target: Path) -> None:
+    """Put a snapshot in place; an earlier one of its name lands beside `new`."""
+    try:
+        exchange(new, target)
+    except OSError:  # there is no earlier one, or the file system is NFS
+        if target.exists():
+            target.rename(new.with_name("old"))
+        new.rename(target)
 
 
 def _copy_running(place: ClusterPlace, target: Path) -> float:
@@ -113,9 +121,8 @@ def save(place: ClusterPlace, name: str) -> float:
                 _copy_disks(place.state, work / "new")
         shutil.copy(place.spec, work / "new")
         _sync(work / "new")
-        if target.exists():
-            target.rename(work / "old")
-        (work / "new").rename(target)
+        _replace(work / "new", target)
+        sync_paths(place.snapshots, place.state)
     return paused_s
 
 
@@ -143,3 +150,4 @@ def remove(place: ClusterPlace, name: str) -> None:
     """Delete a snapshot."""
     with _working(place) as work:
         find(place, name).rename(work / "old")
+        sync_paths(place.snapshots)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A stopped cluster's snapshots are all or nothing."""
 
+import contextlib
 import errno
 import itertools
 import os
@@ -98,3 +99,29 @@ def test_only_a_snapshot_is_removed(place, name):
     assert [one.name for one in snapshots.list_snapshots(place)] == ["one"]
     assert not main(["snapshot", "rm", "one"])
     assert not snapshots.list_snapshots(place)
+
+
+@pytest.mark.parametrize("step", range(8))
+def test_an_interrupted_save_leaves_the_old_snapshot_or_the_new(place, monkeypatch, step):
+    with monkeypatch.context() as patch, contextlib.suppress(KeyboardInterrupt):
+        interrupt(patch, step)
+        snapshots.save(place, "one")
+    assert read(place.snapshots / "one") in (OLD, NEW)
+
+
+def test_each_step_of_a_restore_is_on_the_disk_before_the_next(place, monkeypatch):
+    steps = []
+
+    def note(fd):
+        if (path := Path(f"/proc/self/fd/{fd}").resolve()).is_dir():
+            is_pending = (place.state / "incoming/cluster.json").exists()
+            steps.append((path.name, read(place.state), is_pending))
+
+    monkeypatch.setattr(os, "fsync", note)
+    snapshots.restore(place, "one")
+    assert steps == [
+        ("new", NEW, False),
+        ("10001", NEW, True),
+        ("10001", OLD, True),
+        ("incoming", OLD, False),
+    ]
