@@ -42,7 +42,8 @@ def make_tar(*entries):
     return file.getvalue()
 
 
-def make_image(*layers, architectures=("amd64",)):
+def make_image(*layers, architectures=("amd64",), edit=None):
+    """`edit` may change the index's entries and the files, and store further blobs."""
     blobs = {}
 
     def store(data, kind):
@@ -65,7 +66,9 @@ def make_image(*layers, architectures=("amd64",)):
         }
         manifest = {"schemaVersion": 2, "config": store(table, "config.v1+json"), "layers": stored}
         manifests.append(store(manifest, "manifest.v1+json"))
-    index = json.dumps({"schemaVersion": 2, "manifests": manifests})
+    if edit:
+        edit(manifests, blobs, store)
+    index = json.dumps({"schemaVersion": 2, "manifests": manifests or None})
     return make_tar(
         'oci-layout={"imageLayoutVersion":"1.0.0"}', ("index.json", index), *blobs.items()
     )
@@ -220,3 +223,42 @@ def test_refusals(merge, tmp_path, case):
     with pytest.raises(BuildError, match=f"(origin|zero): .*{REFUSED[case][1]}"):
         merge(REFUSED[case][0])
     assert not (tmp_path / "merged").exists()
+
+
+def name_blob(descriptor):
+    return "blobs/" + descriptor["digest"].replace(":", "/")
+
+
+def add_attestation(manifests, _, store):
+    attestation = {"config": store({}, "empty"), "layers": [store({"subject": []}, "in-toto")]}
+    manifests[1] = store(attestation, "manifest.v1+json")
+
+
+def name_variants(manifests, *_):
+    for manifest, variant in zip(manifests, ["", "v2"], strict=True):
+        manifest["platform"] = {"os": "linux", "architecture": "amd64", "variant": variant}
+
+
+def pull_the_first(manifests, blobs, _):
+    del blobs[name_blob(manifests[1])]
+
+
+def save_by_digest(manifests, blobs, _):
+    manifest = json.loads(blobs[name_blob(manifests[0])])
+    layers = [*map(name_blob, manifest["layers"])]
+    blobs["manifest.json"] = json.dumps(
+        [{"Config": name_blob(manifest["config"]), "Layers": layers}]
+    )
+    manifests.clear()
+
+
+@pytest.mark.parametrize("edit", [add_attestation, name_variants, pull_the_first, save_by_digest])
+def test_the_forms_of_docker_save(merge, edit):
+    found = merge(make_image(GOOD, architectures=["amd64"] * 2, edit=edit))
+    assert (found["etc/x"], found["etc/profile.d/ssi-image.sh"]) == ("payload", "export N=0\n")
+
+
+def test_an_image_that_was_pulled_on_arm_gets_the_hint(merge):
+    with pytest.raises(BuildError, match="arm64") as refusal:
+        merge(make_image(GOOD, architectures=["arm64", "amd64"], edit=pull_the_first))
+    assert "--platform" in refusal.value.hint

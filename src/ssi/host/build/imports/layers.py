@@ -9,6 +9,7 @@ import json
 import re
 import tarfile
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any
 
 from ssi.common.errors import BuildError
@@ -62,7 +63,9 @@ def _read_json(archive: Tree, name: str) -> Any:  # noqa: ANN401 - as JSON is
 
 
 def _name_platform(table: dict[str, Any]) -> str:
-    return f"{table.get('os') or 'linux'}/{table.get('architecture') or 'amd64'}"
+    platform = f"{table.get('os') or 'linux'}/{table.get('architecture') or 'amd64'}"
+    variant = table.get("variant") or "v1"
+    return platform if variant == "v1" else f"{platform}/{variant}"
 
 
 def _describe(archive: Tree, configuration: str, layers: list[str]) -> Image:
@@ -79,28 +82,45 @@ def _list_images(archive: Tree, name: str) -> Iterator[Image]:
         kind, digest = descriptor["digest"].split(":")
         return f"blobs/{kind}/{digest}" if archive.find("blobs") else digest
 
-    table = _read_json(archive, name)
+    table = _read_json(archive, name) or []
     if isinstance(table, list):
         yield from (_describe(archive, one["Config"], one["Layers"] or []) for one in table)
     elif "manifests" in table:
         for one in table["manifests"] or ():
-            platform = _name_platform(one.get("platform", {}))
-            # An archive may lack the files of other platforms.
-            yield from (
-                _list_images(archive, locate(one)) if platform == PLATFORM else [Image(platform)]
-            )
-    else:
+            # An archive has only the platforms that were pulled.
+            if archive.find(locate(one)):
+                yield from _list_platform(archive, locate(one), one.get("platform"))
+    elif "rootfs" in _read_json(archive, locate(table["config"])):  # an attestation has none
         yield _describe(archive, locate(table["config"]), [*map(locate, table["layers"] or ())])
+
+
+def _list_platform(archive: Tree, name: str, named: dict[str, str] | None) -> Iterator[Image]:
+    """Yield the images of an index's entry. Only the index may name the variant."""
+    if not named:
+        yield from _list_images(archive, name)
+    elif (platform := _name_platform(named)).startswith(PLATFORM):
+        yield from (replace(one, platform=platform) for one in _list_images(archive, name))
+    else:
+        yield Image(platform)
+
+
+def _read_images(archive: Tree) -> set[Image]:
+    """Docker's own list names just the saved images, so it goes before OCI's index."""
+    for index in "manifest.json", "index.json":
+        if archive.find(index) and (images := {*_list_images(archive, index)}):
+            return images
+    raise BuildError("the image is damaged: its manifest is missing")
 
 
 def choose_image(archive: Tree) -> Image:
     """Return the archive's one image that nodes can run, or raise BuildError."""
-    index = "index.json" if archive.find("index.json") else "manifest.json"
     try:
-        images = {*_list_images(archive, index)}
+        images = _read_images(archive)
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         raise BuildError(f"the image's description is damaged: {error!r:.200}") from error
-    fitting = [one for one in images if one.platform == PLATFORM and one.layers]
+    usable = [one for one in images if one.platform.startswith(PLATFORM) and one.layers]
+    plainest = min((one.platform for one in usable), default="")
+    fitting = [one for one in usable if one.platform == plainest]
     others = ", ".join(sorted({one.platform for one in images} - {PLATFORM, "unknown/unknown"}))
     if others and not fitting:
         raise BuildError(
