@@ -12,8 +12,9 @@ from typing import Any
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
-from ssi.common.textfile import read_text
+from ssi.common.textfile import decode_text
 from ssi.common.wire import Value
+from ssi.host.build.digest import sum_file
 from ssi.host.config import parse_data, parse_root_size, parse_setting
 from ssi.host.net.published import parse_published
 from ssi.host.volume import parse_volume
@@ -21,6 +22,8 @@ from ssi.host.volume import parse_volume
 NAME = "ssi.toml"
 SINGLE = "nodes", "memory", "swap", "cpus", "data", "setup", "root", "size"
 LISTS = "packages", "inputs", "volumes", "ports"
+MAX_TEXT_MIB = 32
+SMALL_INPUT = 1 << 20
 
 
 class Project(Value):
@@ -50,8 +53,21 @@ def _check_shapes(table: dict[str, Any]) -> None:
             raise UsageError(f"{key} must be {shape}")
 
 
+def _read_limited(path: Path) -> str:
+    with path.open("rb") as file:
+        data = file.read((MAX_TEXT_MIB << 20) + 1)
+    if len(data) > MAX_TEXT_MIB << 20:
+        raise UsageError(f"{path.name} has more than {MAX_TEXT_MIB} MiB")
+    return decode_text(data)
+
+
+def _describe_input(path: Path) -> bytes | str:
+    """A small file stands for itself, as in the digests that kept clusters have recorded."""
+    return path.read_bytes() if path.stat().st_size <= SMALL_INPUT else sum_file(path)
+
+
 def _parse(file: Path) -> Project:
-    table, base = tomllib.loads(read_text(file)), file.parent
+    table, base = tomllib.loads(_read_limited(file)), file.parent
     _check_shapes(table)
     single = {key: str(table[key]) for key in SINGLE if key in table}
     packages, inputs, volumes, ports = ([*map(str, table.get(key, ()))] for key in LISTS)
@@ -64,13 +80,13 @@ def _parse(file: Path) -> Project:
     for package in packages:
         if not re.fullmatch(r"[a-z0-9][\w.+:=~/-]*", package, re.ASCII):
             raise UsageError(f"{package!r} is no name of a package")
-    setup = read_text(base / single.pop("setup")) if "setup" in single else ""
+    setup = _read_limited(base / single.pop("setup")) if "setup" in single else ""
     if "size" in single and "root" not in single:
         raise UsageError("size is the size of the root that the key root names")
     root = base / Path(single.pop("root")).expanduser() if "root" in single else None
     size_mib = parse_root_size(single.pop("size", None), "size")
     mounted = [parse_volume(text, base) for text in volumes]
-    shaping = sorted(packages), setup, [(base / name).read_bytes() for name in inputs]
+    shaping = sorted(packages), setup, [_describe_input(base / name) for name in inputs]
     # The script may read the volumes.
     digest = hashlib.sha256(ascii((shaping, setup and [*map(str, mounted)])).encode()).hexdigest()
     options = {**single, "publish": ports, "volume": [*map(str, mounted)]}

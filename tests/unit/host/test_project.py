@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """ssi.toml, and its volumes."""
 
+import os
 import re
+import tracemalloc
 
 import pytest
 
@@ -53,4 +55,23 @@ def test_only_what_shapes_the_root_changes_the_digest(file, name, text, is_same)
 def test_an_error_names_the_file(file, text):
     file.write_text(text)
     with pytest.raises(SsiError, match=r"ssi\.toml: "):
+        read_project(file)
+
+
+def test_a_large_input_takes_little_memory(file):
+    digests = set()
+    for size in 20 << 20, 21 << 20:
+        os.truncate(file.with_name("requirements.txt"), size)
+        tracemalloc.start()
+        try:
+            digests.add(read_project(file).digest)
+            assert tracemalloc.get_traced_memory()[1] < 2 * size
+        finally:
+            tracemalloc.stop()
+    assert len(digests) == 2
+
+
+def test_a_huge_file_is_refused(file):
+    os.truncate(file, 100 << 20)
+    with pytest.raises(SsiError, match="more than 32 MiB"):
         read_project(file)
