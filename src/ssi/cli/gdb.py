@@ -46,8 +46,8 @@ def _find_kernel(place: ClusterPlace, node: int) -> tuple[int, Path]:
     if row.get("host", MAIN) != MAIN:
         raise SsiError(f"node{node} runs on {row['host']}; gdb needs a node of this host")
     kernel = Path(f"/proc/{row['pid']}/exe").readlink()
-    if not kernel.exists():
-        raise SsiError(f"the kernel of node{node} has been replaced", hint="boot the node again")
+    if not kernel.exists() or kernel.parent.samefile(place.state):  # the symbols are gone
+        raise SsiError(f"the kernel of node{node} has been replaced", hint="restart the cluster")
     return row["pid"], kernel
 
 

@@ -29,7 +29,7 @@ from ssi.common.calling import call
 from ssi.common.errors import BuildError, UsageError
 from ssi.common.textfile import read_text
 from ssi.host.build import cpio
-from ssi.host.build.digest import list_files
+from ssi.host.build.digest import digest_text, list_files, sum_file
 from ssi.host.paths import IMAGE, TOP
 
 MANIFEST = IMAGE / "ramdisk/manifest.toml"
@@ -151,6 +151,8 @@ class RamdiskBuilder:
         system = next((line for line in lines if line.startswith("PRETTY_NAME=")), "")
         text = f"{system}\n" + (f'KERNEL="{kernel}"\n' if kernel else "")
         self._add(cpio.make_file("/etc/ssi-release", text.encode))
+        version = digest_text("".join(map(sum_file, own_sources())))[:12]
+        self._add(cpio.make_file("/etc/ssi-version", version.encode))
 
     def _add_own_tree(self) -> None:
         for path in list_files(TREE):

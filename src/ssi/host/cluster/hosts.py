@@ -16,6 +16,7 @@ from ssi.common.errors import SsiError, UsageError
 from ssi.common.half import STORAGE_NODES
 from ssi.host.build.virtiofsd import virtiofsd_argv
 from ssi.host.capacity import check_room
+from ssi.host.cluster.images import HeldImage
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
 from ssi.host.disk import PRIVATE, make_blank, make_ext4
 from ssi.host.far.link import FarHost, Files, read_files
@@ -47,6 +48,8 @@ class Hosts:
         self._switch = switch
         self._group = group
         self._root = root
+        self.kernel = HeldImage(spec.kernel, self._place.state / "linux")
+        self._ramdisk = HeldImage(spec.ramdisk, self._place.state / "ramdisk")
         self.token_ms = spec.token_ms
         self._cpus = Cpus(spec.cpus)
         self.pauses = Pauses()
@@ -63,6 +66,8 @@ class Hosts:
         """End all links."""
         for task in self._tasks:
             task.cancel()
+        self.kernel.close()
+        self._ramdisk.close()
 
     def name_of(self, node: int) -> str:
         """Return the host on which `node` runs, has run last, or would run."""
@@ -109,7 +114,7 @@ class Hosts:
         if counts:
             try:
                 files = await asyncio.to_thread(
-                    read_files, linux=self._spec.kernel, ramdisk=self._spec.ramdisk
+                    read_files, linux=self.kernel.find(), ramdisk=self._ramdisk.find()
                 )
             except OSError as error:
                 raise SsiError(f"{error.filename}: {error.strerror}") from error
@@ -155,12 +160,21 @@ class Hosts:
         serving_mib = SERVING_MIB * sum(name != MAIN for name in self._names.values())
         async with self._serving_volumes(node, umid) as devices:
             spec = NodeSpec(
-                node=node, kernel=cluster.kernel, ramdisk=cluster.ramdisk, root=self.disk_of(node),
-                swap=place.swap(node), memory_mib=cluster.memory_mib + serving_mib, umid=umid,
-                uml_dir=place.runtime / "uml", guarded=cluster.guarded, cpus=cluster.cpus,
-                turns=self._cpus.turns, pauses=self.pauses.file, data=data,
+                node=node,
+                kernel=self.kernel.find(),
+                ramdisk=self._ramdisk.find(),
+                root=self.disk_of(node),
+                swap=place.swap(node),
+                memory_mib=cluster.memory_mib + serving_mib,
+                umid=umid,
+                uml_dir=place.runtime / "uml",
+                guarded=cluster.guarded,
+                cpus=cluster.cpus,
+                turns=self._cpus.turns,
+                pauses=self.pauses.file,
+                data=data,
                 extra=(*self._list_parameters(node), *devices.values()),
-            )  # fmt: skip
+            )
             async with run_node(
                 spec, network=await self._switch.attach(node), held=self._root,
                 console_log=place.console_log(node), uml_log=place.uml_log(node),

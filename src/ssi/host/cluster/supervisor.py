@@ -235,7 +235,7 @@ class Supervisor:
                 logger.info("node%d ended with status %d", node, status)
                 if virtual.panic:
                     console = virtual.console.past.decode(errors="replace")
-                    self._group.create_task(log_backtrace(node, console, self.spec.kernel))
+                    self._group.create_task(log_backtrace(node, console, self.hosts.kernel.find()))
         except (OSError, SsiError) as error:
             problem = error if isinstance(error, SsiError) else SsiError(
                 f"node{node} cannot be started: {error}"

@@ -49,6 +49,8 @@ class Report(Record):
     bmc: Bmc | None = None
     alone: bool = False
     """This node's half of the mirror can start without the other half."""
+    version: str = ""
+    """The digest of ssid's sources."""
 
 
 class Council:
@@ -138,8 +140,16 @@ class Council:
         }
         return Arbiter(nodes)
 
+    def list_other_versions(self) -> list[int]:
+        """Return the nodes with locks that keep this joiner out: their states would part."""
+        admitted = (one for one in self.others.values() if one.rank is not Rank.JOINER)
+        differing = [one.node for one in admitted if one.version != self.own.version]
+        return differing if self.own.rank is Rank.JOINER else []
+
     def find_order(self, *, mirrored: bool) -> Order | None:
         """Return this node's next order. On a shared disk, VOTE also needs the lease."""
+        if self.list_other_versions():
+            return None
         arbiter = self.convene()
         if mirrored and not arbiter.voters:
             return Order.VOTE if self._starts_mirror() else None

@@ -26,6 +26,7 @@ from ssi.node.warden.warden import Warden
 logger = logging.getLogger(__name__)
 
 CONSOLES = Path("/sys/class/tty/console/active")
+VERSION = Path("/etc/ssi-version")
 POWER_OFF, REBOOT, NOT_STARTED = 0, 10, 11
 """Exit statuses for /sbin/ssi-machine."""
 
@@ -62,7 +63,9 @@ async def _prepare(machine: Machine) -> Warden:
     # Like a serial line, a terminal that stays open here survives a restart of ssid.
     ours, theirs = os.openpty()
     tty.setraw(theirs)
-    own = Report(machine.node, boot, bmc=machine.bmc, alone=_is_alone(machine))
+    own = Report(
+        machine.node, boot, bmc=machine.bmc, alone=_is_alone(machine), version=VERSION.read_text()
+    )
     warden = Warden(machine, own, await wrap_line(ours), lease, watchdog_s)
     _publish_settings(machine, os.ttyname(theirs))
     return warden

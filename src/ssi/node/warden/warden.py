@@ -48,6 +48,7 @@ FAREWELLS = 4
 JOURNAL_S = 5.0
 WAITING_S = 30.0
 LEAVE_S = 300.0
+OTHER_VERSION = "node%d has another version of ssi; `ssi renew` and `reboot` give all the same"
 NO_JOURNAL = "no-journal"
 """A phase of a report: the lowest voter adds a journal."""
 
@@ -105,6 +106,8 @@ class Warden:
 
     async def _listen_to_wardens(self) -> None:
         async for report in self._gossip.listen():
+            if report.phase == "left" and report.version != self._council.own.version:
+                logger.warning(OTHER_VERSION, report.node)
             self._council.on_report(report, time.monotonic())
             self._patience.saw_running(report.node, time.monotonic())
 
@@ -126,11 +129,19 @@ class Warden:
             if council.own.rank is Rank.ADMITTED and not council.convene().voters:
                 self.going = self.going or "reboot"  # this node's lease would keep a founder out
                 raise SsiError("the last node with the root has gone during this boot")
+            self._check_version()
             self._report()
             self._announce_deaths()
             if fallen := council.fallen & self._ring:
                 send_leave(council.own.node, self._ring_number, fallen)
             await asyncio.sleep(REPORT_S)
+
+    def _check_version(self) -> None:
+        """Raise SsiError if this joiner has another version than a member that is not leaving."""
+        for node in self._council.list_other_versions():
+            if self._council.others[node].phase == "ready":
+                self._report(phase="left")  # the members need not fence this machine
+                raise SsiError(OTHER_VERSION % node)
 
     def _announce_deaths(self) -> None:
         for node, death in self._council.own.deaths.items() if self._ring else ():

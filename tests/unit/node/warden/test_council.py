@@ -120,3 +120,11 @@ def test_a_silent_voter_is_fenced_although_no_ring_has_shown_it():
     councils[1].on_report(councils[2].own, 0)
     councils[1].compare_ring(frozenset({1}), TURN_S)
     assert councils[1].list_victims(TURN_S) == [councils[2].own]
+
+
+@pytest.mark.parametrize(("version", "order"), [("", Order.ADMIT), ("newer", None)])
+def test_only_a_joiner_of_the_same_version_is_admitted(version, order):
+    councils = make([1]) | {2: Council(Report(2, "boot2", version=version), TURN_S)}
+    talk(councils)
+    assert councils[2].find_order(mirrored=False) is order
+    assert not councils[1].list_other_versions()

@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A running cluster keeps the kernel and the ramdisk with which it has started."""
+
+from __future__ import annotations
+
+import os
+import zlib
+from pathlib import Path
+
+from ssi.common.errors import SsiError
+from ssi.host.disk import copy_disk
+
+
+class HeldImage:
+    """An open image. `ssi build` puts a new file at its path, and the old file stays readable."""
+
+    def __init__(self, path: Path, copy: Path) -> None:
+        self._path = path
+        self._copy = copy
+        self._fd = os.open(path, os.O_RDONLY)
+        self._held = Path(f"/proc/self/fd/{self._fd}")
+        self._changed_ns = self._held.stat().st_mtime_ns
+        self._sum = zlib.crc32(self._held.read_bytes())
+        copy.unlink(missing_ok=True)
+
+    def find(self) -> Path:
+        """Return a file with the image; raises OSError, or SsiError if the image is lost.
+
+        The first path is best, since the kernel's symbols lie beside it.
+        """
+        if self._copy.exists():
+            return self._copy
+        is_touched = self._held.stat().st_mtime_ns != self._changed_ns
+        if is_touched and zlib.crc32(self._held.read_bytes()) != self._sum:
+            raise SsiError(
+                f"{self._path} was overwritten, and a node of another version cannot join",
+                hint="`ssi stop` and `ssi start --again` give all nodes the new version",
+            )
+        if self._path.exists() and self._path.samefile(self._held):
+            return self._path
+        copy_disk(self._held, self._copy)
+        self._copy.chmod(0o700)
+        return self._copy
+
+    def close(self) -> None:
+        """Give the image up."""
+        os.close(self._fd)
+        self._copy.unlink(missing_ok=True)
