@@ -112,3 +112,28 @@ def test_a_node_that_cannot_give_up_the_root_is_killed(duo: Cluster) -> None:
     assert duo.try_run(2, "sh", "-c", holds, ramdisk=True).status == 0
     stopped = duo.ssi.try_("stop", "--json", str(duo.number), "2")
     assert (stopped.status, json.loads(stopped.out)["killed"]) == (1, [2])
+
+
+LISTENS = """
+import os, socket, time
+server = socket.socket(socket.AF_UNIX)
+server.bind("\\0stays")
+server.listen()
+if pid := os.fork():
+    print(pid)
+else:
+    os.setsid()
+    os.closerange(0, 3)
+    time.sleep(1000)
+"""
+
+
+def test_a_stop_names_just_the_processes_that_it_ends(duo: Cluster) -> None:
+    pid = int(duo.python(2, LISTENS))
+    moves = duo.run(2, "sh", "-c", "sleep 1000 <&- >&- 2>&- & echo $!").strip()
+    stopped = duo.ssi.try_("stop", "--json", str(duo.number), "2")
+    [ended] = json.loads(stopped.out)["ended"]
+    assert (stopped.status, ended["node"], ended["pid"]) == (0, 2, pid)
+    assert "socket" in ended["reason"]
+    assert stopped.err == f"process {pid} (python3) ends with node2: {ended['reason']}\n"
+    duo.run(1, "kill", moves)

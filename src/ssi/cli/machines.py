@@ -102,12 +102,16 @@ def _stop(args: argparse.Namespace) -> int:
         refuse_last_half(nodes)
         in_order = sorted(nodes, key=api.node_number().__eq__)
         what = f"Node {fold_nodes(nodes)}"
-        commands = [["clusternode_shutdown", str(node)] for node in in_order]
+        commands = [["clusternode_shutdown", "--json", str(node)] for node in in_order]
+    ended = []
     for argv in commands:
-        if status := subprocess.call(argv):
-            return status
+        done = subprocess.run(argv, stdout=subprocess.PIPE, check=False)
+        if done.returncode:
+            return done.returncode
+        if "--json" in argv:
+            ended += json.loads(done.stdout)["ended"]
     if args.json:
-        print_json({"id": api.cluster_name(), "nodes": sorted(nodes), "killed": []})
+        print_json({"id": api.cluster_name(), "nodes": sorted(nodes), "killed": [], "ended": ended})
     else:
         print_line(f"{what} switches off")
     return 0

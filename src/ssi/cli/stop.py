@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """`ssi stop`: take a cluster down in order, or only some of its nodes.
 
-When only some nodes stop, their movable processes first move to other nodes. A node that has not
-left within the timeout is killed. The exit status is 1 if one of the named nodes was killed.
+When only some nodes stop, their movable processes first move to other nodes. The command names
+each process that cannot move, and so ends. A node that has not left within the timeout is killed.
+The exit status is 1 if one of the named nodes was killed.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import json
+import os
 import re
 from collections.abc import Collection
 
@@ -23,6 +26,7 @@ from ssi.host.cluster.requests import Remove, Status
 from ssi.host.cluster.spec import ClusterPlace, choose_running
 from ssi.host.cluster.stopping import stop_cluster
 from ssi.host.far.placement import MAIN
+from ssi.host.syscalls import memfd_create
 
 CLUSTER_S = 20
 PER_NODE_S = 4
@@ -51,38 +55,52 @@ def run(args: argparse.Namespace) -> int:
     some = nodes and set(nodes) < list_nodes(place)
     if some:
         what = f"Node {fold_nodes(nodes)} of cluster {place.id}"
-        killed = _stop_nodes(place, nodes, args.timeout and float(args.timeout))
+        killed, ended = _stop_nodes(place, nodes, args.timeout and float(args.timeout))
     else:
         what = f"Cluster {place.id}"
         timeout_s = args.timeout or max(CLUSTER_S, PER_NODE_S * len(list_nodes(place)))
-        killed = stop_cluster(place, timeout_s=int(timeout_s))
+        killed, ended = stop_cluster(place, timeout_s=int(timeout_s)), []
     if killed:
         talk(f"killed, as they did not leave in time: node {fold_nodes(killed)}")
     if args.json:
-        print_json({"id": place.id, "nodes": nodes, "killed": killed})
+        print_json({"id": place.id, "nodes": nodes, "killed": killed, "ended": ended})
     else:
         print_line(f"{what} has been stopped")
     return 1 if some and killed else 0
 
 
-def _stop_nodes(place: ClusterPlace, nodes: Collection[int], timeout_s: float | None) -> list[int]:
-    """Stop some nodes; return the nodes that had to be killed."""
+def _shut_down(
+    place: ClusterPlace, node: int, by: int, timeout_s: float | None
+) -> tuple[int, list[object]]:
+    """Have the node `by` shut `node` down; return the status, and the ended processes."""
+    argv = ["clusternode_shutdown", "--json", str(node)]
+    with os.fdopen(memfd_create("ended"), "rb") as output:
+        manner = Manner(input=False, timeout_s=timeout_s, streams=(0, output.fileno(), 2))
+        try:
+            status = run_command(place, by, argv, manner)
+        except TimedOut as error:
+            return error.exit_status, []
+        output.seek(0)
+        return status, json.loads(output.read() or "{}").get("ended", [])
+
+
+def _stop_nodes(
+    place: ClusterPlace, nodes: Collection[int], timeout_s: float | None
+) -> tuple[list[int], list[object]]:
+    """Stop some nodes; return the nodes that had to be killed, and the ended processes."""
     staying = (row for row in ask(place, Status())["nodes"] if row["node"] not in nodes)
     if all(row.get("host", MAIN) != MAIN for row in staying):
         raise SsiError(
             "no node on this host would be left to serve the root",
             hint=f"first add one with `ssi add NODE --host {MAIN}`",
         )
-    killed = []
+    killed, ended = [], []
     for node in nodes:
         others = [other for other in list_ready(place) if other not in nodes]
         if not others:
             raise SsiError("no other node is up", hint="`ssi stop` without a node stops all")
-        argv = ["clusternode_shutdown", str(node)]
-        try:
-            status = run_command(place, others[0], argv, Manner(input=False, timeout_s=timeout_s))
-        except TimedOut as error:
-            status = error.exit_status
+        status, its = _shut_down(place, node, others[0], timeout_s)
+        ended += its
         if status == TimedOut.exit_status or (status and node not in list_nodes(place)):
             killed.append(node)
         elif status:
@@ -90,4 +108,4 @@ def _stop_nodes(place: ClusterPlace, nodes: Collection[int], timeout_s: float | 
         # A node that has left may not have powered off yet.
         with contextlib.suppress(NodeLost):
             ask(place, Remove([node]))
-    return killed
+    return killed, ended

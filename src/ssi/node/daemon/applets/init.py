@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime as dt
 import re
 import time
@@ -112,7 +113,7 @@ async def _plan(call: Invocation, how: str, moment: float, text: str) -> None:
     await call.cluster.commit(SetShutdown(shutdown), timeout_s=COMMIT_S)
 
 
-@command("clusternode_shutdown", "Shut one node down in order; for root.", add_node)
+@command("clusternode_shutdown", "Shut one node down in order; for root.", add_node, json=True)
 async def _shut_node_down(call: Invocation) -> int:
     """Return when the node has left."""
     check_root(call.request.uid, "shut a node down")
@@ -125,12 +126,17 @@ async def _shut_node_down(call: Invocation) -> int:
             f"node{node} is the last node", hint="`poweroff` takes the whole cluster down"
         )
     cause = f"clusternode_shutdown by user {call.request.uid} on node{call.cluster.node}"
+    call.leveller.endings.take(node)  # of an earlier boot
     await call.cluster.commit_state(node, NodeState.SHUTDOWN, cause, timeout_s=COMMIT_S)
     if not await call.cluster.changes.wait_within(LEAVE_S, lambda: node not in call.view.alive):
         raise TimedOut(
             f"node{node} is {call.view.state_of(node)} after {LEAVE_S:.0f} s",
             hint="the node's log gives the reason for the delay",
         )
+    ended = call.leveller.endings.take(node)
+    for process in ended:
+        await call.output.error(f"{process}\n")
+    await call.emit({"ended": [dataclasses.asdict(process) for process in ended]}, "")
     if not _has_left(call.view, node):
         raise SsiError(
             f"node{node} has died or was killed before it had left",

@@ -9,7 +9,7 @@ import dataclasses
 import errno
 import logging
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ssi.common.errors import SsiError
@@ -35,6 +35,7 @@ from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.jobcontrol import parent_of
 from ssi.node.services.leveller import choice
 from ssi.node.services.leveller.choice import Job, Load, Move
+from ssi.node.services.leveller.ended import Endings
 from ssi.node.services.leveller.loads import Loads
 from ssi.node.services.leveller.measuring import count_runnable, describe
 from ssi.node.services.leveller.placing import (
@@ -120,6 +121,7 @@ class Leveller:
 
     def __init__(self, cluster: Cluster, ics: Ics, space: ProcessSpace) -> None:
         self.loads = Loads(cluster, ics, self._is_away)
+        self.endings = Endings(ics, space.rpc)
         self._cluster = cluster
         self._ics = ics
         self._space = space
@@ -341,13 +343,20 @@ class Leveller:
         state = self._cluster.known
         if state is None or state.init.shutdown:
             return
+        staying: dict[int, str] = {}
         try:
             async with asyncio.timeout(EMPTY_S):
                 await wait_until(lambda: not self._space.has_newcomers, timeout_s=EMPTY_S)
-                await self._send_all_away(await by_own_thread(self._list_users))
+                pids = await by_own_thread(self._list_users)
+                staying = dict.fromkeys(pids, "the time for moves is over")
+                await self._send_all_away(staying)
                 await self._space.departures.settle()
         except TimeoutError:
             logger.warning("not all processes have gone within %.0f s", EMPTY_S)
+        left = list(staying)
+        with contextlib.suppress(TimeoutError):  # the memory of a process may be locked
+            left = await asyncio.wait_for(by_own_thread(self._list_users), ASK_S)
+        await self.endings.announce(left, staying)
         self._space.ghosts.release()
 
     async def _find_obstacles(self, pid: int) -> list[str]:
@@ -365,21 +374,20 @@ class Leveller:
         parents = {pid: parent_of(pid) for pid in pids if pid >= RANGE and is_users(pid)}
         return put_in_order(parents, leader=0)
 
-    async def _send_all_away(self, pids: Iterable[int]) -> None:
-        """Move processes away; those with obstacles wait together for the obstacles to pass."""
-        staying = dict.fromkeys(pids, "the time for moves is over")
-        try:
-            for look in range(LOOKS):
-                if look and staying:
-                    await asyncio.sleep(LOOK_AGAIN_S)
-                for pid in list(staying):
-                    if obstacle := await self._send_away(pid):
-                        staying[pid] = obstacle
-                    else:
-                        del staying[pid]
-        finally:
-            for pid, reason in staying.items():
-                logger.info("process %d stays: %s", pid, reason)
+    async def _send_all_away(self, staying: dict[int, str]) -> None:
+        """Move processes away; `staying` gets the reason for each that is still here afterwards.
+
+        Processes with obstacles wait together for the obstacles to pass.
+        """
+        waiting = list(staying)
+        for look in range(LOOKS):
+            if look and waiting:
+                await asyncio.sleep(LOOK_AGAIN_S)
+            for pid in list(waiting):
+                obstacle = await self._send_away(pid)
+                staying[pid] = obstacle or "no other node could take it"
+                if not obstacle:
+                    waiting.remove(pid)
 
     async def _send_away(self, pid: int) -> str | None:
         """Offer a process to each other member, the least loaded first; return an obstacle."""
