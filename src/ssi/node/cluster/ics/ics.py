@@ -130,12 +130,22 @@ class Ics:
         except TimeoutError as error:
             raise TimedOut(f"node{node} did not answer within {timeout_s:g} s") from error
 
-    async def collect(self, node: int, request: Request[A], kind: type[T]) -> tuple[list[T], A]:
-        """Return the parts that `node` sends for a request, and its answer; raises SsiError."""
+    async def collect(
+        self, node: int, request: Request[A], kind: type[T], silent_s: float | None = None
+    ) -> tuple[list[T], A]:
+        """Return the parts that `node` sends for a request, and its answer; raises SsiError.
+
+        Raises TimeoutError if the node sends nothing for `silent_s`.
+        """
         parts = []
-        async with self.call(node, request, alone=True) as stream:
+        async with (
+            asyncio.timeout(silent_s) as limit,
+            self.call(node, request, alone=True) as stream,
+        ):
             while part := await stream.receive(kind):
                 parts.append(part)
+                if silent_s:
+                    limit.reschedule(asyncio.get_running_loop().time() + silent_s)
             return parts, await stream.answer()
 
     @contextlib.asynccontextmanager

@@ -35,6 +35,9 @@ QUIET_S = 10.0
 """ssid closes the processes' files after this time without a request."""
 
 SLOW_S = 1.0
+ALIVE_S = 0.5
+"""During a long scan, an empty part tells the reader so often that this node is at work."""
+AT_ONCE = 128
 REMEMBERED = 1000
 """A reader that has missed more ends of processes gets all rows."""
 
@@ -75,15 +78,13 @@ def _read_some(path: Path) -> bytes:
         return b""
 
 
-def _read_memories(pids: Collection[int]) -> Mapping[int, Memory]:
-    found = {}
+def _read_memories(pids: Collection[int], found: dict[int, Memory]) -> None:
     for pid in pids:
         directory = Path(f"/proc/{pid}")
         with contextlib.suppress(OSError):
             owner = (directory / "environ").stat()
             cmdline, environ = (_read_some(directory / name) for name in ("cmdline", "environ"))
             found[pid] = Memory(cmdline, environ, owner.st_uid, owner.st_gid)
-    return found
 
 
 class Own:
@@ -93,7 +94,8 @@ class Own:
         self._locator = locator
         self._life = secrets.token_hex(8)
         """Numbers of changes are of this daemon only."""
-        self._number = 0
+        self._number = self._finished = 0
+        """The numbers of the last scan that has begun, and of the last that has ended."""
         self._watched: dict[int, _Watched] = {}
         self._gone: dict[int, int] = {}
         """The number of the change in which a process was gone."""
@@ -101,12 +103,16 @@ class Own:
         """The last change that is not in `_gone` any more."""
         self._scanned = 0.0
         self._lock = asyncio.Lock()
-        self._reading: asyncio.Future[Mapping[int, Memory]] | None = None
+        self._reading: asyncio.Future[None] | None = None
         self._resting: asyncio.TimerHandle | None = None
 
     async def answer(self, request: ListRows, call: Call) -> Report:
         """Send the rows changed since the caller's last request, or all rows."""
-        await self.scan(request.missed)
+        # The scan outlives a reader that gives up, or each reader would begin it anew.
+        scan = asyncio.create_task(self.scan(request.missed))
+        while (await asyncio.wait({scan}, timeout=ALIVE_S))[1]:
+            await call.send(Rows([]))
+        await scan
         since = request.since
         whole = request.life != self._life or since < self._forgotten or since > self._number
         # Before the first part: another node's request may scan while a part waits to be sent.
@@ -116,7 +122,7 @@ class Own:
             if watched.row and (whole or watched.changed > since)
         ]
         gone = [pid for pid, number in self._gone.items() if number > since and not whole]
-        number = self._number
+        number = self._finished
         part: list[Row] = []
         size = 0
         for row in rows:
@@ -143,15 +149,18 @@ class Own:
             pids = {pid for pid in list_pids() if pid >= RANGE and pid not in hidden}
             for pid in self._watched.keys() - pids:
                 self._drop(pid)
-            await self._make_rows(self._find_changed(pids))
+            await self._make_rows(await self._find_changed(pids))
             if self._resting:
                 self._resting.cancel()
             self._resting = asyncio.get_running_loop().call_later(QUIET_S, self._rest)
+            self._finished = self._number
             self._scanned = time.monotonic()
 
-    def _find_changed(self, pids: Collection[int]) -> Mapping[int, tuple[str, str]]:
+    async def _find_changed(self, pids: Collection[int]) -> Mapping[int, tuple[str, str]]:
         changed = {}
-        for pid in pids:
+        for count, pid in enumerate(pids, 1):
+            if count % AT_ONCE == 0:
+                await asyncio.sleep(0)
             texts = self._read(pid)
             if texts and texts != self._watched[pid].seen:
                 changed[pid] = texts
@@ -194,13 +203,16 @@ class Own:
             self._gone.pop(pid, None)
 
     async def _read_memories(self, pids: Collection[int]) -> Mapping[int, Memory]:
-        """Read the memories, for a second at most: a blocked root may keep a memory locked."""
+        """Read the memories until one takes a second: a blocked root may keep it locked."""
         if self._reading and not self._reading.done():
             return {}
         loop = asyncio.get_running_loop()
-        self._reading = loop.run_in_executor(None, _read_memories, list(pids))
-        done, _ = await asyncio.wait({self._reading}, timeout=SLOW_S)
-        if not done:
-            logger.warning("the memory of a process is held")
-            return {}
-        return self._reading.result()
+        found: dict[int, Memory] = {}
+        self._reading = loop.run_in_executor(None, _read_memories, list(pids), found)
+        before = 0
+        while (await asyncio.wait({self._reading}, timeout=SLOW_S))[1]:
+            if len(found) == before:
+                logger.warning("the memory of a process is held")
+                break
+            before = len(found)
+        return found.copy()

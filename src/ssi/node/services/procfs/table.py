@@ -22,7 +22,7 @@ FRESH_S = 0.25
 """ssid does not repeat a request within this time, except for a process that the table lacks."""
 
 SILENT_S = 2.0
-"""A listing waits so long for a node that does not answer."""
+"""A listing waits so long for a node that sends nothing."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -128,8 +128,7 @@ class Table:
         request = ListRows(known.life, known.number, missed)
         silent_s = SILENT_S * find_slack(len(self.others))
         try:
-            async with asyncio.timeout(silent_s):
-                parts, report = await self._ics.collect(node, request, Rows)
+            parts, report = await self._ics.collect(node, request, Rows, silent_s)
         except (SsiError, TimeoutError) as error:
             reason = str(error) or f"no answer within {silent_s:.0f} s"
             logger.warning("node%d does not report its processes: %s", node, reason)

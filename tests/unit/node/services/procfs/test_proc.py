@@ -380,7 +380,7 @@ def test_a_command_line_is_read_later_if_some_memory_was_held(monkeypatch):
     monkeypatch.setattr(own, "RANGE", 2)
     monkeypatch.setattr(own, "FRESH_S", 0.0)
     released, read = threading.Event(), own._read_memories
-    monkeypatch.setattr(own, "_read_memories", lambda pids: released.wait(30) and read(pids))
+    monkeypatch.setattr(own, "_read_memories", lambda *args: released.wait(30) and read(*args))
 
     async def scan(pid):
         asked = own_with(hidden=set(), terminals={})
