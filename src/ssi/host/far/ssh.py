@@ -25,6 +25,9 @@ from ssi.host.uml.process import send_kill
 LOGIN_S = 60
 END_S = 5
 
+LISTENING = b"\0ssi\0"
+"""The loader's first word. Before it, a shell of the user's .bashrc may be reading commands."""
+
 OPTIONS = (
     "-T", "-x", "-a", "-oBatchMode=yes", "-oConnectTimeout=20", "-oServerAliveInterval=10",
     # The user's settings for a login shell would disturb a session that carries frames.
@@ -46,6 +49,7 @@ LOADER = (
     "sys.version_info >= (3, 11) or [os.execv(one, [one] + words) for one in newer] "
     'or sys.exit("ssi needs Python 3.11 or later"); '
     f'fd = ctypes.CDLL(None).syscall({SYS_MEMFD_CREATE}, b"ssi", {MFD_CLOEXEC}); '
+    f"os.write(1, bytes({list(LISTENING)})); "
     "os.write(fd, sys.stdin.buffer.read(int(sys.argv.pop(1)))); "
     'sys.path.insert(0, "/proc/self/fd/%d" % fd); from ssi.host.far.main import main; main()'
 )
@@ -104,19 +108,22 @@ async def log_in(host: str, *arguments: str) -> AsyncIterator[Session]:
             await process.wait()
 
 
-async def _load(session: Session, host: str) -> None:
+async def _wait_said(session: Session, word: bytes) -> None:
     loop, heard = asyncio.get_running_loop(), b""
+    while not heard.endswith(word):  # what follows the word is another reader's
+        if len(heard) > PIECE_BYTES or not (byte := await loop.sock_recv(session.stream, 1)):
+            raise EOFError
+        heard += byte
+
+
+async def _load(session: Session, host: str) -> None:
     hint = f"`ssh {host} python3 -V` must work without a question, and say 3.11 or later"
     session.stream.setblocking(False)
     try:
         async with asyncio.timeout(LOGIN_S):
-            await loop.sock_sendall(session.stream, pack_sources())
-            while not heard.endswith(GREETING):  # what follows the greeting is another reader's
-                if len(heard) > PIECE_BYTES or not (
-                    byte := await loop.sock_recv(session.stream, 1)
-                ):
-                    raise EOFError
-                heard += byte
+            await _wait_said(session, LISTENING)
+            await asyncio.get_running_loop().sock_sendall(session.stream, pack_sources())
+            await _wait_said(session, GREETING)
     except TimeoutError as error:
         raise SsiError(f"no answer for {LOGIN_S} s", hint=hint) from error
     except (OSError, EOFError) as error:

@@ -55,7 +55,7 @@ def test_the_agent_needs_nothing_but_python():
     sources = ssh.pack_sources()
     argv = [sys.executable, "-ISc", ssh.LOADER, str(len(sources))]
     done = subprocess.run(argv, input=sources, capture_output=True, check=True, timeout=60)
-    assert done.stdout.startswith(GREETING)
+    assert done.stdout.startswith(ssh.LISTENING + GREETING)
     assert not done.stderr
 
 
@@ -68,6 +68,6 @@ def test_an_old_python_gives_way_to_a_newer_one(tmp_path):
     argv = [sys.executable, "-ISc", old + ssh.LOADER, str(len(sources))]
     options = {"input": sources, "capture_output": True, "timeout": 60}
     done = subprocess.run(argv, env={"PATH": str(tmp_path)}, check=True, **options)
-    assert done.stdout.startswith(GREETING)
+    assert done.stdout.startswith(ssh.LISTENING + GREETING)
     done = subprocess.run(argv, env={"PATH": "/none"}, check=False, **options)
     assert b"needs Python 3.11" in done.stderr
