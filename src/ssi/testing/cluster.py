@@ -18,7 +18,7 @@ from ssi.common.wire import Message
 from ssi.host.cluster.direct import talking
 from ssi.host.cluster.requests import Discard, Disown, Fault, Remove, Request, Status
 from ssi.host.disk import try_lock
-from ssi.host.paths import state_dir
+from ssi.host.paths import cache_dir, state_dir
 from ssi.testing.command import run_ssi
 from ssi.testing.job import Job, render_tail
 from ssi.testing.node import Node
@@ -82,6 +82,11 @@ class Cluster:
         self._faults: dict[object, Sequence[str]] = {}
         self._injecting = threading.Lock()
         self._is_kept = False
+        self._note_directories()
+
+    def _note_directories(self) -> None:
+        """A test may change HOME while the cluster runs."""
+        self._state, self._cache = state_dir(), cache_dir()
 
     # -- the cluster's life ----------------------------------------------------------------------
 
@@ -89,6 +94,7 @@ class Cluster:
         __tracebackhide__ = True
         if self.number:
             raise RuntimeError("a Cluster starts only once")
+        self._note_directories()
         always = "--new", "--console=none", "--json", f"--owner={os.getpid()}"
         started = json.loads(self.command("start", *always, *self._words))
         self.number = started["id"]
@@ -132,7 +138,7 @@ class Cluster:
     @property
     def directory(self) -> Path:
         """The host's directory with the cluster's disks and logs."""
-        return state_dir() / str(self.number)
+        return self._state / str(self.number)
 
     @property
     def control(self) -> Path:
@@ -144,7 +150,9 @@ class Cluster:
     def command(self, *words: str) -> str:
         """Run ``ssi WORDS`` on the host, and return its output; raises SsiError."""
         __tracebackhide__ = True
-        return run_ssi(*words)
+        return run_ssi(
+            *words, XDG_STATE_HOME=str(self._state.parent), XDG_CACHE_HOME=str(self._cache.parent)
+        )
 
     def _ask(self, request: Request) -> Message:
         with talking(self.control) as ask:

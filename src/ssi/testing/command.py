@@ -12,13 +12,17 @@ from ssi.common.errors import SsiError
 from ssi.host.paths import TOP
 
 
-def run_ssi(*words: str) -> str:
+def run_ssi(*words: str, **variables: str) -> str:
     """Run ``ssi WORDS``, and return its output; raises SsiError with its messages."""
     __tracebackhide__ = True
     script = TOP / "bin/ssi"
     program = [str(script)] if script.exists() else [sys.executable, "-P", "-m", "ssi"]
     # The Debian package has its libraries beside TOP.
-    environment = {**os.environ, "PYTHONPATH": f"{TOP / 'src'}{os.pathsep}{TOP.parent}"}
+    environment = {
+        **os.environ,
+        **variables,
+        "PYTHONPATH": f"{TOP / 'src'}{os.pathsep}{TOP.parent}",
+    }
     # In a group of its own, the command gets one SIGINT at Ctrl-C, and has time to clean up.
     with subprocess.Popen(
         [*program, *words], env=environment, process_group=0, text=True, errors="replace",

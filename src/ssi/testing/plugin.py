@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -34,8 +35,9 @@ def ssi_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     top = request.config.rootpath
     files = (above / "ssi.toml" for above in request.path.parents if above.is_relative_to(top))
     options: dict[str, Any] = {"file": next((file for file in files if file.exists()), None)}
-    mark = request.node.get_closest_marker("ssi") or pytest.mark.ssi.mark
-    with Cluster(*mark.args, **{**options, **mark.kwargs}) as cluster:
+    for mark in reversed([*request.node.iter_markers("ssi")]):  # the nearest mark wins
+        options |= inspect.signature(Cluster).bind(*mark.args, **mark.kwargs).arguments
+    with Cluster(**options) as cluster:
         yield cluster
 
 
