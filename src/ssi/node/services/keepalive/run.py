@@ -5,6 +5,7 @@ The launcher is the parent of the run's process, and reports the process to the 
 follows the running program again, and starts no program twice.
 
 A program that daemonizes ends at once, and one of its descendants is the daemon from then on.
+A daemon may also replace itself at any time, as nginx does for an upgrade.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from typing import TypeVar
 from ssi.common.errors import SsiError
 from ssi.common.tools import PATH
 from ssi.node.base.marks import Mark, mark_process
-from ssi.node.base.processes import start_of
+from ssi.node.base.processes import is_fork, start_of
 from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.waiting import by_own_thread, wait_at_most
 from ssi.node.cluster.cluster import Cluster
@@ -62,6 +63,19 @@ def _prepare(program: Program, root: Path) -> tuple[Account, list[int]]:
         path.parent.mkdir(parents=True, exist_ok=True)
         log = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
     return account, [null, log, log]
+
+
+def _read_name(pid: int) -> bytes:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return Path(f"/proc/{pid}/comm").read_bytes()
+    return b""
+
+
+def _is_new_copy(pid: int, name: bytes) -> bool:
+    """Return whether a process has executed the program `name` anew: a mere fork is a worker."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        return bool(name) and _read_name(pid) == name and not is_fork(pid)
+    return False
 
 
 class Run:
@@ -238,24 +252,27 @@ class Run:
         while True:
             if self._state is SlotState.DAEMONIZE and await self._has_settled():
                 self._note(self._pid, SlotState.OK)
-            status = await self._wait_process()
-            may_continue = status == 0 or self._state is SlotState.DAEMONIZE
-            if not may_continue or self._wanted_end or time.monotonic() > until:
+            name = _read_name(self._pid)
+            code = (await self._supervisor.wait(self._process)).code
+            status = self._describe(code)
+            is_early = time.monotonic() <= until
+            daemonizes = is_early and (status == 0 or self._state is SlotState.DAEMONIZE)
+            if self._wanted_end or not (daemonizes or code == 0):
                 return status
             heir = await self._unless_closed(self._supervisor.find_main(self._local_choice))
-            if heir is None:
+            if heir is None or not (daemonizes or _is_new_copy(heir.pid, name)):
                 return status
             if heir.node != self._cluster.node:
                 self._note(heir.pid, SlotState.OK)
                 return UNKNOWN  # the slot follows the heir to its node
-            self._note(heir.pid, SlotState.DAEMONIZE)
+            self._note(heir.pid, SlotState.DAEMONIZE if daemonizes else SlotState.OK)
 
     async def _has_settled(self) -> bool:
         """Return whether the present process is the daemon, and not an intermediate process."""
-        return not await wait_at_most(SETTLES_S, self._wait_process())
+        return not await wait_at_most(SETTLES_S, self._supervisor.wait(self._process))
 
-    async def _wait_process(self) -> int:
-        code = (await self._supervisor.wait(self._process)).code
+    def _describe(self, code: int | None) -> int:
+        """Return the slot's status for the end of the present process."""
         job = self._launcher.job_of(self._key)
         # Another parent's child ends here too when it moves.
         if code is None or not job or job[0] != self._pid:
