@@ -96,13 +96,13 @@ def test_output_waits_for_a_syslog_that_starts_late(trio: Cluster) -> None:
 
 def test_the_exit_statuses_are_systemds(trio: Cluster) -> None:
     write_unit(trio, "fails.service", "Type=oneshot", "ExecStart=/bin/sh -c 'exit 7'")
-    write_unit(trio, "wrong.service", SLEEP, "Restart=sometimes")
+    write_unit(trio, "wrong.service", SLEEP, "ProtectHome=maybe")
     write_unit(trio, "closed.service", SLEEP, "IPAddressDeny=any")
     for words, status, said in (
         ("start missing", 5, "not found"), ("stop missing", 5, "not loaded"),
         ("status missing", 4, "could not be found"), ("is-active missing", 4, ""),
         ("start fails", 1, "status=7"), ("is-failed fails", 0, ""), ("reload fails", 3, "reload"),
-        ("start wrong", 1, "Restart=sometimes"), ("start closed", 1, "would drop rights"),
+        ("start wrong", 1, "ProtectHome=maybe"), ("start closed", 1, "would drop rights"),
         ("restart systemd-logind", 1, "does not run in a cluster"), ("isolate x", 1, "verb"),
         ("reset-failed", 0, ""), ("is-failed fails", 1, ""), ("is-system-running", 0, ""),
         ("mask missing", 0, ""), ("start missing", 1, "masked"),
@@ -385,3 +385,28 @@ def test_a_service_that_has_moved_comes_back_once(trio: Cluster) -> None:
         wait_until(lambda pid=pid: set(find()) - {pid}, "the service is back")
         assert [trio.run(heir, "where_pid", one) for one in find()] == [f"{starts_on}\n"]
         trio.reset(1, 2, 3)
+
+
+def test_the_journal_has_all_bytes_of_a_long_line(trio: Cluster) -> None:
+    lines = "ExecStart=seq -s, 1000 1999", r"ExecStart=printf 'a\tb\n'"
+    write_unit(trio, "long.service", "Type=oneshot", *lines)
+    must(trio, "start long")
+    wait_logged(trio, "lon*", "a\tb")
+    said = trio.run(3, "journalctl", "-t", "long", "-ocat", "-b", "0", "--since", "-1h")
+    assert said.replace("\n", "") == ",".join(map(str, range(1000, 2000))) + "a\tb"
+
+
+def test_timers_go_on_after_a_failover_as_if_there_were_none(trio: Cluster) -> None:
+    for name in "often", "once":
+        write_unit(trio, f"{name}.service", "ExecStart=sh -c 'echo %H >>/srv/%N; sync /srv/%N'")
+    write_unit(trio, "often.timer", "OnBootSec=1", "OnUnitActiveSec=3")
+    write_unit(trio, "once.timer", "OnActiveSec=100ms")
+    must(trio, "start often.timer once.timer")
+    wait_until(lambda: len(read(trio, "/srv/often")) > 1, "the timer repeats")
+    [first] = read(trio, "/srv/once")
+    node = int(first.removeprefix("node"))
+    trio.crash(node)
+    trio.boot(node)
+    wait_until(lambda: first not in read(trio, "/srv/often")[-2:], "the next node repeats it")
+    assert read(trio, "/srv/once") == [first]
+    must(trio, "stop often.timer once.timer")

@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from ssi.common.errors import ProtocolError
 from ssi.common.nodes import NodeNumber
@@ -58,6 +58,14 @@ class Links(Record):
     """A socket runs on the nodes of this service."""
     is_early: bool = False
     """Whether the unit prepares a node: it runs on each node, before the other units."""
+    conflicts: tuple[str, ...] = ()
+
+
+def list_conflicting(links: Mapping[str, Links], names: Collection[str]) -> set[str]:
+    """Return the units that a start of `names` stops; either of two units may name the other."""
+    named = {other for name in links.keys() & names for other in links[name].conflicts}
+    naming = {name for name, its in links.items() if not {*its.conflicts}.isdisjoint(names)}
+    return (named | naming).difference(names)
 
 
 class Order(Record):
@@ -148,8 +156,12 @@ class Give(Operation[Services], kind="give"):
 
     def apply(self, now: Services, view: View) -> Services:
         serial = now.serial + 1
-        given = {name: Order(verb, serial, self.level) for name, verb in self.verbs.items()}
-        links, orders = {**now.links, **self.links}, {**now.orders, **given}
+        links = {**now.links, **self.links}
+        # Here too, since another node may have started a conflicting unit at the same time.
+        started = [name for name, verb in self.verbs.items() if verb is not Verb.STOP]
+        verbs = dict.fromkeys(sorted(list_conflicting(links, started)), Verb.STOP) | {**self.verbs}
+        given = {name: Order(verb, serial, self.level) for name, verb in verbs.items()}
+        orders = {**now.orders, **given}
         return _tidy(dataclasses.replace(now, links=links, orders=orders, serial=serial), view)
 
 

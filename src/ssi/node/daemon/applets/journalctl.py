@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
+import fnmatch
 import heapq
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from ssi.common.errors import SsiError, UsageError
@@ -81,9 +82,10 @@ def _make_parser() -> Parser:
     parser = Parser("journalctl", "")
     for names in (
         "-f --follow", "-r --reverse", "-e --pager-end", "-x --catalog", "-q --quiet", "-l --full",
-        "-a --all", "-b --boot", "--no-pager", "--system", "--sync", "--flush",
+        "-a --all", "--no-pager", "--system", "--sync", "--flush",
     ):  # fmt: skip
         parser.add_argument(*names.split(), action="store_true")
+    parser.add_argument("-b", "--boot", nargs="?", const="0", choices=("0", "-0"))
     parser.add_argument("-u", "--unit", action="append", default=[])
     parser.add_argument("-t", "--identifier", action="append", default=[])
     parser.add_argument(
@@ -96,15 +98,43 @@ def _make_parser() -> Parser:
     return parser
 
 
+def _join_values(argv: Sequence[str]) -> list[str]:
+    """argparse would take -1h for an option, and the rest of -bu for the value of -b."""
+    words: list[str] = []
+    for word in argv:
+        if words and words[-1] in {"-S", "--since", "-U", "--until"}:
+            words[-1] += f"={word}"
+        elif bundle := re.fullmatch(r"(-[frexqla]*b)([a-zA-Z].*)", word):
+            words += [bundle[1], f"-{bundle[2]}"]
+        else:
+            words.append(word)
+    return words
+
+
+def _load(words: Sequence[str], known: Collection[str]) -> list[Unit]:
+    """Return the named units. A pattern without a match stands for a missing unit."""
+    catalog, names = Catalog(), []
+    for word in words:
+        is_pattern = not set(word).isdisjoint("*?[")
+        matches = fnmatch.filter({*known, *catalog.list_names()}, word) if is_pattern else []
+        names += matches or [complete_name(word)]
+    return [*map(catalog.load, names)]
+
+
+def render_line(text: str) -> str:
+    """Return a line for a terminal; tabs stay."""
+    return "\t".join(map(make_printable, text.split("\t"))) + "\n"
+
+
 @applet("journalctl")
 async def _journalctl(call: Invocation) -> int:
-    options = _make_parser().parse_args(call.request.argv[1:])
+    options = _make_parser().parse_args(_join_values(call.request.argv[1:]))
     if not await may_read_logs(call):
         raise SsiError("only root and the group adm may read the logs")
     if options.sync or options.flush:
         return 0
-    names = [complete_name(name) for name in options.unit]
-    units, zone = await in_userland(lambda: ([*map(Catalog().load, names)], read_zone()))
+    known = call.cluster.state.services.links
+    units, zone = await in_userland(lambda: (_load(options.unit, known), read_zone()))
     since, until = (_parse_time(text, zone) for text in (options.since, options.until))
     if options.boot:
         began = min(one.time for one in call.view.transitions)
@@ -124,7 +154,7 @@ async def _journalctl(call: Invocation) -> int:
         if len(lines) == MOST:
             await call.output.error(f"journalctl: only the last {MOST} lines follow\n")
         await call.output.write(
-            "".join(f"{make_printable(text)}\n" for text in texts[:: -1 if options.reverse else 1])
+            "".join(render_line(text) for text in texts[:: -1 if options.reverse else 1])
         )
         if not options.follow:
             return 0

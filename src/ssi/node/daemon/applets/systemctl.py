@@ -16,9 +16,10 @@ from ssi.common.textfile import make_printable, read_text
 from ssi.node.cluster.rpc import FOREVER_S
 from ssi.node.cluster.state.services import Active, Verb, is_unit_name
 from ssi.node.daemon.applets.command import Invocation, Parser, applet
-from ssi.node.daemon.applets.journalctl import may_read_logs, read_journal
+from ssi.node.daemon.applets.journalctl import may_read_logs, read_journal, render_line
 from ssi.node.services.units import orders, plan
 from ssi.node.services.units.catalog import Catalog, complete_name, is_reached
+from ssi.node.services.units.checks import HONOURED
 from ssi.node.services.units.manager import ControlUnit, ShowUnit
 from ssi.node.services.units.showing import Picture, format_span, format_table, format_time
 from ssi.node.services.units.syntax import parse_signal
@@ -72,6 +73,8 @@ async def _load(call: Invocation, default: Sequence[str] = ()) -> list[Unit]:
     for word in call.options.names or default:
         if set(word) & set("*?["):
             names += fnmatch.filter(_list_known(call), word)
+        elif "/" in word and call.options.verb in {"enable", "reenable"}:
+            names.append(Path(word).name)
         elif is_unit_name(complete_name(word)):
             names.append(complete_name(word))
         else:
@@ -233,7 +236,7 @@ async def _status(call: Invocation) -> int:
             continue
         wanted = call.options.lines * await may_read_logs(call)
         lines = await read_journal({}, [one.unit], last=wanted) if wanted > 0 else []
-        log = "".join(f"{make_printable(str(line))}\n" for line in lines)
+        log = "".join(render_line(str(line)) for line in lines)
         await call.output.write("\n" * bool(index) + one.describe() + (log and "\n") + log)
         status = status or (0 if one.state in UP else NOT_ACTIVE)
     return status
@@ -267,7 +270,9 @@ async def _show(call: Invocation) -> int:
     wanted, blocks = options.property + options.P, []
     for one in await _look(call, await _load(call, ["default.target"])):
         known = one.list_properties()
-        shown = [(key, known[key]) for key in wanted or known if key in known]
+        shown = [
+            (key, known.get(key, "")) for key in wanted or known if key in known or key in HONOURED
+        ]
         bare = options.value or options.P
         blocks.append("".join(f"{value}\n" if bare else f"{key}={value}\n" for key, value in shown))
     await call.output.write("\n".join(blocks))

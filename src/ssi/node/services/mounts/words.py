@@ -46,7 +46,7 @@ MOUNT = _COMMON | {
     "uuid=": "U",
     **dict.fromkeys(_PROPAGATIONS, ""),
     **dict.fromkeys(("read-write", "ro", "source=", "target=", "target-prefix="), ""),
-    **dict.fromkeys(("map-groups=", "map-users=", "onlyonce"), ""),
+    **dict.fromkeys(("map-groups=", "map-users=", "onlyonce"), ""),  # codespell:ignore
     **dict.fromkeys(("options-mode=", "options-source=", "options-source-force"), ""),
 }
 UMOUNT = _COMMON | {

@@ -7,6 +7,7 @@ All functions read files, and run in a thread of `in_userland`.
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import fnmatch
 import functools
 import os
@@ -16,6 +17,7 @@ from pathlib import Path
 
 from ssi.common.textfile import read_text
 from ssi.node.cluster.state.services import Links, is_unit_name
+from ssi.node.services.units.checks import skip_invalid
 from ssi.node.services.units.syntax import expand_specifiers, parse_unit
 from ssi.node.services.units.unit import Unit
 
@@ -26,7 +28,7 @@ DIRECTORIES = (
 KINDS = ("service", "socket", "timer", "target")
 LEVELS = "2345"
 BOOT = ("default", "multi-user", "graphical", "basic", "sockets", "timers")
-"""A boot starts the units that these targets want."""
+"""The targets that stand for a whole stage of the boot, and order no units here."""
 
 EARLY = "etc/systemd/system/sysinit.target.wants"
 """The early units. systemd's own, which the ramdisk replaces, have their links in /usr."""
@@ -35,13 +37,13 @@ REACHED = (
     *BOOT, "sysinit", "paths", "slices", "swap", "network*", "local-fs*", "remote-*", "nss-*",
     "time-*", "syslog", "rpcbind", "getty*", "cryptsetup*", "mail-transport-agent",
 )  # fmt: skip
-"""The targets that a node has reached when it is up."""
+"""The targets that a node has reached when it is up. A boot starts the units that they want."""
 
 OF_NODE = (
     "systemd-*", "getty*", "serial-getty@*", "user@*", "udev*", "kmod*", "modprobe@*", "iscsid.*",
     "open-iscsi.*", "multipath*", "dm-event.*", "lvm2-*", "mdadm*", "mdcheck*", "mdmonitor*",
     "e2scrub*", "networking.*", "shutdown.target", "umount.target", "rescue.*", "emergency.*",
-    "blk-availability.*", "nftables.*",
+    "blk-availability.*", "nftables.*", "*-wait-online.*",
 )  # fmt: skip
 """Units whose work the ramdisk does, and that would disturb it."""
 
@@ -118,7 +120,9 @@ class Catalog:
         """Return the unit of which `name` is an alias, else `name`."""
         for path in self._find(name, _name_template(name))[:1]:
             target = path.resolve().name if path.is_symlink() else name
-            if target.endswith(path.suffix) and target != path.name:
+            # A link to a file outside the units' directories is the unit itself.
+            is_alias = self._find(target, _name_template(target)) or not path.exists()
+            if is_alias and target.endswith(path.suffix) and target != path.name:
                 instance = name.rpartition(".")[0].partition("@")[2]
                 return target.replace("@.", f"@{instance}.")
         return name
@@ -127,8 +131,31 @@ class Catalog:
         """Return a unit, which may be missing or masked; raises OSError."""
         name = self.resolve(name)
         if name not in self._units:
-            self._units[name] = self._read(name)
+            self._units[name] = self._name_triggered(skip_invalid(self._read(name)))
         return self._units[name]
+
+    def _name_triggered(self, unit: Unit) -> Unit:
+        """Return a timer or socket that knows its service by the real name, not by an alias."""
+        if (name := self.resolve(unit.triggered)) == unit.triggered:
+            return unit
+        key = "Timer.Unit" if unit.kind == "timer" else "Socket.Service"
+        return dataclasses.replace(unit, settings={**unit.settings, key: (name,)})
+
+    def _list_own_names(self, name: str) -> list[str]:
+        """Return the names under which a unit may have drop-ins and links; aliases come last."""
+        own = [name, _name_template(name)]
+        return [*own, *(alias for alias, real in self._aliases.items() if real in own)]
+
+    @functools.cached_property
+    def _owners(self) -> list[str]:
+        """The names that have a directory of drop-ins or links."""
+        entries = (entry.rpartition(".") for some in self._entries.values() for entry in some)
+        return sorted({name for name, _, end in entries if end in {"d", "wants", "requires"}})
+
+    @functools.cached_property
+    def _aliases(self) -> dict[str, str]:
+        names = (name for name in self._owners if is_run(name.replace("@.", ".")))
+        return {name: real for name in names if (real := self.resolve(name)) != name}
 
     def _read(self, name: str) -> Unit:
         files = [path for path in self._find(name, _name_template(name)) if path.exists()]
@@ -162,7 +189,7 @@ class Catalog:
     def _list_drop_ins(self, name: str) -> list[Path]:
         stem, _, kind = name.rpartition(".")
         prefixes = [f"{stem[: dash.end()]}.{kind}" for dash in re.finditer("-", stem)]
-        owners = (name, _name_template(name), *reversed(prefixes), kind)
+        owners = (*self._list_own_names(name), *reversed(prefixes), kind)
         found: dict[str, Path] = {}
         for top, entries in self._entries.items():
             for directory in (f"{owner}.d" for owner in owners if f"{owner}.d" in entries):
@@ -175,7 +202,7 @@ class Catalog:
         ]
 
     def _list_linked(self, name: str, how: str) -> list[str]:
-        directories = self._find(*{f"{one}.{how}" for one in (name, _name_template(name))})
+        directories = self._find(*{f"{one}.{how}" for one in self._list_own_names(name)})
         return [link.replace("@.", "@%i.") for one in directories for link in _list(one)]
 
     def _read_script(self, name: str) -> tuple[Path, str]:
@@ -225,6 +252,8 @@ class Catalog:
     def find_links(self, unit: Unit) -> Links:
         """Return a unit's relations for the replicated state."""
         after = [*self.list_related(unit, "After"), *self.list_sockets(unit)]
+        for target in filter(is_reached, unit.names("After")):
+            after += self._list_before(target)
         if unit.kind == "target":
             after += self.list_related(unit, *PULLING)
         is_socket = unit.kind == "socket"
@@ -233,8 +262,22 @@ class Catalog:
             tuple(after), (*self.list_related(unit, "Before"), *filter(None, [beside])),
             tuple(self.list_related(unit, "Requires", "BindsTo", "Requisite")),
             tuple(self.list_related(unit, "Requires", "BindsTo", "PartOf")), beside,
-            unit.name in self._early,
+            unit.name in self._early, tuple(self.list_related(unit, "Conflicts")),
         )  # fmt: skip
+
+    def _list_wanted(self, target: str) -> list[str]:
+        """Return the units that a reached target wants."""
+        if target == "sysinit.target":
+            return list(filter(is_run, self._early))
+        links = (link for how in ("wants", "requires") for link in self._list_linked(target, how))
+        return list(filter(is_run, map(self.resolve, links)))
+
+    def _list_before(self, target: str) -> list[str]:
+        """Return the units for which a target such as network-online waits."""
+        if target.removesuffix(".target") in {*BOOT, "sysinit"}:
+            return []
+        wanted = self._list_wanted(target)
+        return [name for name in wanted if target not in self.load(name).names("After")]
 
     @functools.cached_property
     def _early(self) -> list[str]:
@@ -252,12 +295,16 @@ class Catalog:
 
     def find_enabled(self) -> dict[str, str]:
         """Return the units that a boot starts, with their runlevels."""
-        linked = (
-            link for target in BOOT for how in ("wants", "requires")
-            for link in self._list_linked(f"{target}.target", how)
-        )  # fmt: skip
-        wanted = [*self._early, *map(self.resolve, linked)]
-        enabled = dict.fromkeys(self.pull(filter(is_run, wanted)), LEVELS)
+        wanted = [
+            name for one in filter(is_reached, self._owners) for name in self._list_wanted(one)
+        ]
+        if os.access(self._root / "etc/rc.local", os.X_OK):
+            wanted.append("rc-local.service")
+        enabled = dict.fromkeys(self.pull(wanted), LEVELS)
+        for name in sorted(enabled):
+            if name in enabled:  # of two units, the one with Conflicts= starts
+                for other in {*self.list_related(self.load(name), "Conflicts")} - {name}:
+                    enabled.pop(other, None)
         for level in LEVELS:
             for link in _list(self._root / f"etc/rc{level}.d"):
                 name = complete_name(link[3:])

@@ -3,13 +3,15 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 from ssi.common.errors import UsageError
 from ssi.node.services.units import conditions, execution, sandbox, sockets, timers
 from ssi.node.services.units.lifecycle import COMMANDS, RESTARTS
 from ssi.node.services.units.syntax import parse_flag, parse_signal, parse_span
 from ssi.node.services.units.unit import Unit
 
-_HONOURED = {
+HONOURED = {
     *execution.HONOURED, *sandbox.HONOURED, *sockets.HONOURED, *timers.HONOURED,
     *COMMANDS.values(),
     *(kind + name for kind in ("Condition", "Assert") for name in conditions.TESTS),
@@ -19,8 +21,12 @@ _HONOURED = {
     "StartLimitInterval", "StartLimitBurst", "Type", "RemainAfterExit", "PIDFile",
     "Restart", "RestartSec", "RestartPreventExitStatus", "RestartForceExitStatus", "RuntimeMaxSec",
     "SuccessExitStatus", "TimeoutSec", "TimeoutStartSec", "TimeoutStopSec", "KillMode",
-    "KillSignal", "SendSIGKILL", "NotifyAccess", "ReloadSignal",
+    "KillSignal", "SendSIGKILL", "NotifyAccess", "ReloadSignal", "WatchdogSec", "WatchdogSignal",
+    "OnFailure", "Conflicts",
 }  # fmt: skip
+
+INVALID = "Invalid"
+"""The section that keeps the skipped lines."""
 
 _TO_SYSLOG = {"journal", "syslog", "inherit", "socket", "null", *execution.OUTPUTS}
 _VALUES = {
@@ -37,12 +43,51 @@ def list_ignored(unit: Unit) -> list[str]:
         section, _, key = name.partition(".")
         if not values or section == "Install" or "X-" in {section[:2], key[:2]}:
             continue
-        if section not in {"Unit", unit.kind.capitalize()} or key not in _HONOURED:
-            ignored += [f"{key}="] * (values != ("shutdown.target",))
+        if section == INVALID:
+            ignored += [f"{key}={value}" for value in values]
+        elif section not in {"Unit", unit.kind.capitalize()} or key not in HONOURED:
+            ignored.append(f"{key}=")
         elif key in _VALUES and values[-1].partition(":")[0] not in _VALUES[key]:
             ignored.append(f"{key}={values[-1]}")
     others = (".path", ".mount", ".automount", ".swap")
     return ignored + [name for name in unit.names("Wants", "Requires") if name.endswith(others)]
+
+
+def _check_values(unit: Unit) -> None:
+    """The life cycle relies on these values, and cannot fail. None of them drops a right."""
+    for key in "RestartSec", "RuntimeMaxSec", "StartLimitIntervalSec", "StartLimitInterval":
+        parse_span(unit.one(key, "0"))
+    for key in "SuccessExitStatus", "RestartPreventExitStatus", "RestartForceExitStatus":
+        unit.codes(key)
+    for key in "KillSignal", "ReloadSignal", "WatchdogSignal":
+        parse_signal(unit.one(key, "TERM"))
+    for key in "SendSIGKILL", "RefuseManualStart", "RefuseManualStop":
+        unit.flag(key)
+    _ = unit.timeout("TimeoutStartSec"), unit.timeout("TimeoutStopSec"), unit.triggered
+    _ = unit.choice("Restart", *RESTARTS), unit.number("StartLimitBurst", "5"), unit.kill_mode
+    _ = unit.remains, unit.watchdog_s, execution.read_limits(unit)
+
+
+def _is_valid(unit: Unit) -> bool:
+    try:
+        _check_values(unit)
+    except UsageError:
+        return False
+    return True
+
+
+def skip_invalid(unit: Unit) -> Unit:
+    """Return the unit without the lines that systemd skips with a warning."""
+    if _is_valid(unit):
+        return unit
+    settings: dict[str, tuple[str, ...]] = {}
+    for name, values in unit.settings.items():
+        settings[name] = ()
+        for value in values:
+            alone = Unit(unit.name, settings={"Service.ExecStart": ("true",), name: (value,)})
+            place = name if _is_valid(alone) else f"{INVALID}.{name.partition('.')[2]}"
+            settings[place] = (*settings.get(place, ()), value)
+    return dataclasses.replace(unit, settings=settings)
 
 
 def _check(unit: Unit) -> None:
@@ -56,18 +101,8 @@ def _check(unit: Unit) -> None:
         raise UsageError("the service has no ExecStart=")
     if counts["ExecStart"] > 1 and unit.type != "oneshot":
         raise UsageError("only Type=oneshot may have more than one ExecStart=")
-    # The life cycle relies on these values, and cannot fail.
-    for key in "RestartSec", "RuntimeMaxSec", "StartLimitIntervalSec", "StartLimitInterval":
-        parse_span(unit.one(key, "0"))
-    for key in "SuccessExitStatus", "RestartPreventExitStatus", "RestartForceExitStatus":
-        unit.codes(key)
-    for key in "KillSignal", "ReloadSignal":
-        parse_signal(unit.one(key, "TERM"))
-    for key in "SendSIGKILL", "RefuseManualStart", "RefuseManualStop":
-        unit.flag(key)
-    _ = unit.timeout("TimeoutStartSec"), unit.timeout("TimeoutStopSec"), unit.triggered
-    _ = unit.choice("Restart", *RESTARTS), unit.number("StartLimitBurst", "5"), unit.kill_mode
-    _ = unit.remains, execution.read_limits(unit), sandbox.describe_sandbox(unit, 0, (), "")
+    _check_values(unit)
+    sandbox.describe_sandbox(unit, 0, (), "")
     if unit.kind == "timer":
         timers.check(unit)
 

@@ -26,10 +26,11 @@ Sockets = Sequence[tuple[str, int]]
 """The descriptors that a service gets from socket units, with their names."""
 
 # At a boot, syslogd may start after the unit. The pipe keeps the output for up to 10 s.
+# syslogd cuts a message at 1 KiB, header included, so logger splits a line before that.
 _LOG = f"""
 tries=0
 until [ -S /dev/log ] || [ $((tries += 1)) -gt 40 ]; do sleep 0.25; done
-exec {BIN}/logger --socket-errors=off -p daemon.info -t "$1"
+exec {BIN}/logger --socket-errors=off --size $((990 - ${{#1}})) -p daemon.info -t "$1"
 """
 
 
@@ -49,7 +50,7 @@ class Commands:
     async def _open_log(self, unit: Unit, null: int) -> int:
         if self._log < 0:
             reading, self._log = os.pipe()
-            argv = ["sh", "-c", _LOG, "logger", unit.tag]
+            argv = ["sh", "-c", _LOG, "logger", unit.tag[:255]]
             try:
                 key = LOGGER + secrets.token_hex(8)
                 await self._supervisor.start(
@@ -77,14 +78,19 @@ class Commands:
             names = ":".join(name for name, _ in sockets)
             variables = {**variables, "LISTEN_FDS": str(len(fds)), "LISTEN_FDNAMES": names}
         output = unit.one("StandardOutput", "socket" if is_inetd else "journal")
-        values = output, unit.one("StandardError", "inherit")
+        errors = unit.one("StandardError", "inherit")
+        # Two open files would each have a position, and overwrite each other.
+        values = output, "inherit" if errors == output else errors
         with contextlib.ExitStack() as stack:
 
             def prepare() -> tuple[Program, list[int | None]]:
                 program = execution.make_program(
                     unit, command, variables, is_start=sockets is not None
                 )
-                opened = [os.open(os.devnull, os.O_RDWR), *map(execution.open_output, values)]
+                opened = [
+                    os.open(os.devnull, os.O_RDWR),
+                    *(execution.open_output(unit, one) for one in values),
+                ]
                 for fd in filter(None, opened):
                     stack.callback(os.close, fd)
                 return program, opened

@@ -196,7 +196,7 @@ def make_program(
     name, *words = command.words
     path = name if "/" in name else shutil.which(name, path=PATH)
     if path is None:
-        raise SsiError(f"there is no program {name}")
+        raise FileNotFoundError(f"there is no program {name}")
     if ":" not in command.flags:
         words = [one for word in words for one in expand_variables(word, environment)]
     if path.startswith("/etc/init.d/"):  # or the script would call systemctl
@@ -222,10 +222,11 @@ def make_program(
     return Program([*CONFINE, *program.argv], {"SANDBOX": spec}, nice=program.nice)
 
 
-def open_output(value: str) -> int | None:
+def open_output(unit: Unit, value: str) -> int | None:
     """Open the file that StandardOutput= or StandardError= names; None for the syslog."""
     how, _, path = value.partition(":")
     if how not in {"null", *OUTPUTS}:
         return None
     flags = os.O_WRONLY | os.O_CREAT | os.O_NOCTTY | OUTPUTS.get(how, 0)
-    return os.open(path or os.devnull, flags, 0o644)
+    os.umask(unit.number("UMask", "22", 8))
+    return os.open(path or os.devnull, flags, 0o666)

@@ -22,7 +22,8 @@ _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct",
 _LEVELS = ("emerg", "alert", "crit", "err", "warn", "notice", "info", "debug")
 # busybox's syslogd writes the first form of a time, and rsyslog the second.
 _LINE = re.compile(
-    r"(?:(\w{3}) +(\d+) (\d\d:\d\d:\d\d)|(\d{4}-\S+)) (\S+) (?:\w+\.(\w+) )?(([^\s:\[]+)\S*): ?(.*)"
+    r"(?:(\w{3}) +(\d+) (\d\d:\d\d:\d\d)|(\d{4}-\S+)) (\S+) (?:(\w+)\.(\w+) )?"
+    r"(([^\s:\[]+)\S*): ?(.*)"
 )
 _SHELLS = {"sh", "bash", "env", "true", "kill", "python3", "perl"}
 
@@ -37,6 +38,8 @@ class Line(Value):
     source: str
     """The tag with the PID, if the line has one."""
     text: str
+    facility: str = ""
+    """Only busybox's syslogd names it."""
 
     def __str__(self) -> str:
         return f"{self.time:%b %d %H:%M:%S} {self.node} {self.source}: {self.text}"
@@ -60,7 +63,7 @@ def parse_line(text: str, now: dt.datetime) -> Line | None:
     found = _LINE.fullmatch(text)
     if found is None:
         return None
-    month, day, clock, whole, node, level, source, tag, said = found.groups()
+    month, day, clock, whole, node, facility, level, source, tag, said = found.groups()
     try:
         if not whole:
             number = _MONTHS.index(month) + 1
@@ -69,7 +72,15 @@ def parse_line(text: str, now: dt.datetime) -> Line | None:
     except ValueError:
         return None
     number = _LEVELS.index(level) if level in _LEVELS else _LEVELS.index("info")
-    return Line(time.replace(tzinfo=time.tzinfo or now.tzinfo), node, number, tag, source, said)
+    return Line(
+        time.replace(tzinfo=time.tzinfo or now.tzinfo),
+        node,
+        number,
+        tag,
+        source,
+        said,
+        facility or "",
+    )
 
 
 def list_tags(unit: Unit) -> set[str]:
@@ -90,10 +101,12 @@ def read_lines(seen: dict[int, int], words: Collection[str] = ("",)) -> Iterator
     """Yield the new lines that have one of `words`; `seen` has the bytes read, by inodes."""
     now = dt.datetime.now(read_zone())
     wanted = re.compile("|".join(map(re.escape, words)).encode(), re.IGNORECASE)
+    present = set()
     # A rotated file keeps its inode, and sorts after the present file.
     for path in sorted(Path("/cluster").glob("node*/var/log/cluster/syslog*"), reverse=True):
         with contextlib.suppress(OSError), path.open("rb") as file:
             status = path.stat()
+            present.add(status.st_ino)
             start = seen.get(status.st_ino, 0)
             seen[status.st_ino] = file.seek(start if start <= status.st_size else 0)
             for data in file:
@@ -101,3 +114,6 @@ def read_lines(seen: dict[int, int], words: Collection[str] = ("",)) -> Iterator
                     seen[status.st_ino] += len(data)
                     text = data[:-1].decode(errors="replace") if wanted.search(data) else ""
                     yield from filter(None, [parse_line(text, now)])
+    if len(seen) > 2 * len(present):  # a rotation may hide a file from one look
+        for inode in seen.keys() - present:
+            del seen[inode]

@@ -19,15 +19,19 @@ from ssi.node.cluster.state.services import Active, Order, Verb
 from ssi.node.services.units.syntax import parse_span
 from ssi.node.services.units.unit import Command, Unit
 
-SUCCESS, SKIPPED, TIMEOUT = "success", "skipped", "timeout"
+SUCCESS, SKIPPED, TIMEOUT, WATCHDOG = "success", "exec-condition", "timeout", "watchdog"
+
+NOT_STARTED = {SKIPPED, "dependency", "assert"}
+"""After these results the unit is inactive, and has not failed."""
+CANNOT_EXECUTE = 203
 
 _CLEAN_SIGNALS = {-signal.SIGHUP, -signal.SIGINT, -signal.SIGTERM, -signal.SIGPIPE}
-_ABNORMAL = {"signal", TIMEOUT}
+_ABNORMAL = {"signal", TIMEOUT, WATCHDOG}
 _FAILURES = {"exit-code", "protocol", "resources", *_ABNORMAL}
 RESTARTS = {
     "no": set[str](), "always": {SUCCESS, *_FAILURES}, "on-success": {SUCCESS},
     "on-failure": _FAILURES, "on-abnormal": _ABNORMAL, "on-abort": {"signal"},
-    "on-watchdog": set[str](),
+    "on-watchdog": {WATCHDOG},
 }  # fmt: skip
 """The results after which each value of Restart= starts the unit again."""
 
@@ -99,6 +103,10 @@ class Status(Record):
     code: int | None = None
     """How the main process has ended: its exit status, or a negative signal."""
     restarts: Natural = 0
+    failures: Natural = 0
+    watchdog_s: float = 0.0
+    pinged: float = 0.0
+    """When the service was ready, or last sent WATCHDOG=1."""
     starts: tuple[float, ...] = ()
     text: str = ""
     """The service's own STATUS=."""
@@ -107,6 +115,12 @@ class Status(Record):
     def is_wanted_up(self) -> bool:
         """Whether the unit is neither down nor on its way there."""
         return self.phase not in DOWN and self.phase not in _STOPPING
+
+    @property
+    def alarm(self) -> float | None:
+        """When the watchdog ends the service."""
+        is_watched = self.main and self.phase in {Phase.START_POST, Phase.RUNNING, Phase.RELOAD}
+        return self.pinged + self.watchdog_s if is_watched and self.watchdog_s else None
 
     @property
     def state(self) -> Active:
@@ -166,6 +180,8 @@ def _fail(status: Status, result: str, reason: str) -> Status:
 
 def _enter(unit: Unit, status: Status, phase: Phase, now: float, index: int = 0) -> Status:
     status = replace(status, phase=phase, index=index, action=status.action + 1, deadline=None)
+    if phase is Phase.START_POST and not index:
+        status = replace(status, pinged=now)
     if phase is Phase.PREPARE:
         return _begin(unit, status, now)
     if phase is Phase.RUNNING:
@@ -185,11 +201,13 @@ def _begin(unit: Unit, status: Status, now: float) -> Status:
     starts = tuple(start for start in status.starts if now - start < span_s)
     if 0 < unit.number("StartLimitBurst", "5") <= len(starts):
         reason = "start request repeated too quickly; `systemctl reset-failed` allows another"
-        status = replace(status, result="start-limit-hit", reason=reason)
-        return replace(status, phase=Phase.FAILED, pending=False, ok=False)
+        status = replace(_fail(status, "start-limit-hit", reason), reason=reason)
+        return replace(
+            status, phase=Phase.FAILED, pending=False, ok=False, failures=status.failures + 1
+        )
     return replace(
         status, starts=(*starts, now)[-100:], result=SUCCESS, reason="", code=None, text="",
-        had_main=False,
+        had_main=False, watchdog_s=unit.watchdog_s,
     )  # fmt: skip
 
 
@@ -220,11 +238,13 @@ def _finish(unit: Unit, status: Status, now: float) -> Status:
         status = replace(status, again=False, result=SUCCESS, reason="", code=None, restarts=0)
         return _enter(unit, status, Phase.WAITING, now)
     status = replace(status, pending=False, ok=is_good if status.pending else status.ok)
+    if not is_good:
+        status = replace(status, failures=status.failures + 1)
     if _must_restart(unit, status):
         deadline = now + min(parse_span(unit.one("RestartSec", "100ms")), 1e9)
         restarts = status.restarts + 1
         return replace(status, phase=Phase.AUTO_RESTART, deadline=deadline, restarts=restarts)
-    is_inactive = is_good or status.result == "dependency"
+    is_inactive = is_good or status.result in NOT_STARTED
     return replace(status, phase=Phase.DEAD if is_inactive else Phase.FAILED)
 
 
@@ -291,6 +311,11 @@ def on_timeout(unit: Unit, status: Status, now: float) -> Status:
     return on_done(unit, status, now, TIMEOUT, f"the phase {status.phase} has timed out")
 
 
+def on_watchdog(unit: Unit, status: Status, now: float) -> Status:
+    """The service has not sent WATCHDOG=1 in time, or asks for its end. ExecStop= is skipped."""
+    return _enter(unit, _fail(status, WATCHDOG, "the watchdog has timed out"), Phase.KILL, now)
+
+
 def is_main(unit: Unit, status: Status) -> bool:
     """Return whether the present command is the service's main process, and no step towards it."""
     return status.phase is Phase.START and unit.type in {"simple", "notify"}
@@ -320,6 +345,20 @@ def on_exited(unit: Unit, status: Status, now: float, code: int | None) -> Statu
     is_skipped = status.phase is Phase.CONDITION and code in range(1, 255)
     reason = f"{COMMANDS[status.phase]}={command.words[0]} has ended ({describe_code(code)})"
     return on_done(unit, status, now, SKIPPED if is_skipped else _name_result(code), reason)
+
+
+def on_not_executed(unit: Unit, status: Status, now: float, reason: str) -> Status:
+    """The phase's program is missing, or may not be executed."""
+    command = find_command(unit, status)
+    assert command
+    if "-" not in command.flags:
+        status = _fail(status, "exit-code", reason)
+    return on_exited(unit, status, now, CANNOT_EXECUTE)
+
+
+def on_killed(_: Unit, status: Status, _now: float, code: int | None) -> Status:
+    """ExecStart= of a oneshot service, which no action awaits any more, has ended."""
+    return replace(status, code=code)
 
 
 def on_main(unit: Unit, status: Status, now: float, pid: int) -> Status:
@@ -352,6 +391,12 @@ def on_notice(unit: Unit, status: Status, now: float, key: str, value: str) -> S
     """The service has sent a line of sd_notify(3)."""
     if key == "STATUS":
         return replace(status, text=value[:200])
+    if key.startswith("WATCHDOG") and status.main and status.is_wanted_up:
+        if value == "trigger":
+            return on_watchdog(unit, status, now)
+        if key == "WATCHDOG_USEC" and value.isdecimal():
+            status = replace(status, watchdog_s=int(value[:15]) / 1e6)
+        return replace(status, pinged=now)
     if key == "EXTEND_TIMEOUT_USEC" and value.isdecimal() and status.deadline is not None:
         return replace(status, deadline=max(status.deadline, now + int(value[:15]) / 1e6))
     if (key, value, unit.type) == ("READY", "1", "notify") and status.phase is Phase.START:

@@ -25,7 +25,7 @@ from ssi.node.cluster.state.services import BY_BOOT, Order, Report, Reported, Ve
 from ssi.node.cluster.state.state import State
 from ssi.node.process.lineages import Choice
 from ssi.node.process.supervision import Supervisor
-from ssi.node.services.units import lifecycle, plan, triggers
+from ssi.node.services.units import forwarding, lifecycle, plan, triggers
 from ssi.node.services.units.commands import LOGGER, Sockets
 from ssi.node.services.units.lifecycle import DOWN, UP, Phase
 from ssi.node.services.units.notices import Notice, Notices
@@ -169,6 +169,9 @@ class Manager:
     async def _follow(self, runner: Runner) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(runner.follow())
+            group.create_task(triggers.follow_failures(runner, self._cluster, self._changes))
+            if runner.name == forwarding.SOCKET:
+                group.create_task(forwarding.run(runner, self._changes))
             if runner.run.unit.kind in {"timer", "socket"}:
                 trigger = functools.partial(self._trigger, runner)
                 group.create_task(
@@ -207,7 +210,7 @@ class Manager:
         runner.apply(lifecycle.on_order, Order(Verb.START, BY_BOOT))
 
     def _attend_instance(self, runner: Runner) -> None:
-        if runner.status.phase in DOWN:
+        if runner.status.phase in DOWN and runner.status.failures == runner.run.handled:
             self._tasks.pop(runner.name).cancel()
             del self._runners[runner.name]
             runner.close()

@@ -13,7 +13,14 @@ from pathlib import Path
 from ssi.common.errors import SsiError
 from ssi.common.tools import BIN, PATH
 from ssi.node.cluster.cluster import Cluster
-from ssi.node.cluster.state.services import MAX_UNITS, Give, Links, SetEnabled, Verb
+from ssi.node.cluster.state.services import (
+    MAX_UNITS,
+    Give,
+    Links,
+    SetEnabled,
+    Verb,
+    list_conflicting,
+)
 from ssi.node.cluster.state.state import State
 from ssi.node.process.supervision import Supervisor
 from ssi.node.services.units import plan
@@ -72,7 +79,12 @@ def _pull(names: Collection[str], *, is_manual: bool) -> dict[str, Links]:
             raise SsiError(f"Unit {unit.name} may be started by a dependency only.")
         for name in catalog.list_related(unit, "Requires", "BindsTo"):
             check_usable(catalog.load(name))
-    return {name: catalog.find_links(unit) for name, unit in catalog.pull(names).items()}
+    links = {name: catalog.find_links(unit) for name, unit in catalog.pull(names).items()}
+    # Of two conflicting units, the last named one starts; one that is only pulled in gives way.
+    for name in (*map(catalog.resolve, reversed(list(names))), *links):
+        for other in list_conflicting(links, links.keys() & {name}):
+            links.pop(other, None)
+    return links
 
 
 async def give(
@@ -89,7 +101,11 @@ async def give(
     followers = () if verb is Verb.START else plan.list_followers(state, names)
     if len({*state.services.links, *links}) > MAX_UNITS:
         raise SsiError(f"the cluster would have more than {MAX_UNITS} units")
-    verbs = dict.fromkeys(links, Verb.START) | dict.fromkeys([*names, *followers], verb)
+    conflicting = list_conflicting({**state.services.links, **links}, links)
+    verbs = dict.fromkeys(plan.list_followers(state, conflicting), Verb.STOP)
+    verbs |= dict.fromkeys(links, Verb.START)
+    if verb is not Verb.START:
+        verbs |= dict.fromkeys([*names, *followers], verb)
     await cluster.commit(Give(verbs, links, state.init.level), timeout_s=COMMIT_S)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 
 from ssi.node.base.marks import number_lineage
 from ssi.node.cluster.state.inittab import Entry, list_services
-from ssi.node.cluster.state.services import BY_BOOT, Links, Order, Report, Verb
+from ssi.node.cluster.state.services import BY_BOOT, Links, Order, Report, Verb, list_conflicting
 from ssi.node.cluster.state.state import State
 from ssi.node.cluster.state.view import NodeState
 
@@ -135,8 +135,17 @@ def _is_blocked(unit: str, list_blockers: Callable[[str], Iterable[str]]) -> boo
     return any(other < unit or not leads_back(other) for other in list_blockers(unit))
 
 
+def _is_stopping(state: State, unit: str) -> bool:
+    reports = state.services.list_reports(state.view, unit)
+    return any(one.holds and find_order(state, unit, one.node).verb is Verb.STOP for one in reports)
+
+
 def must_wait_to_start(state: State, unit: str, node: int) -> bool:
-    """Return whether a unit that is ordered before `unit` is still starting."""
+    """Return whether an earlier unit is still starting, or a conflicting one still stopping."""
+    for other in list_conflicting(state.services.links, [unit]):
+        is_ordered = _precedes(state, other, unit) or _precedes(state, unit, other)
+        if is_ordered and _is_stopping(state, other):
+            return True
     # A script of the boot may start a unit, and the enabled units wait for that script.
     counted = state.services.links if is_ready(state, node) else state.services.orders
     return _is_blocked(unit, lambda name: (
@@ -147,11 +156,9 @@ def must_wait_to_start(state: State, unit: str, node: int) -> bool:
 
 def must_wait_to_stop(state: State, unit: str) -> bool:
     """Return whether a unit that is ordered after `unit` is still stopping."""
-    return _is_blocked(unit, lambda name: (
-        other for other in _list_later(state, name)
-        if any(one.holds and find_order(state, other, one.node).verb is Verb.STOP
-               for one in state.services.list_reports(state.view, other))
-    ))  # fmt: skip
+    return _is_blocked(
+        unit, lambda name: (one for one in _list_later(state, name) if _is_stopping(state, one))
+    )
 
 
 def find_failed_need(state: State, unit: str, node: int) -> str:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 import os
@@ -18,7 +19,7 @@ from ssi.common.tools import OWN_PATH
 from ssi.node.base.processes import find_start
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.process.supervision import Process, Supervisor
-from ssi.node.services.units import execution, journal, lifecycle, plan, sockets
+from ssi.node.services.units import execution, forwarding, journal, lifecycle, plan, sockets
 from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import PREFIX, Commands, Sockets
@@ -49,6 +50,7 @@ class Runner(Standing):
         """A socket unit's sockets, or an instance's connection."""
         self.follower = Follower(self, supervisor, notices)
         self._supervisor = supervisor
+        self._notices = notices
         self._commands = Commands(supervisor)
         self._prefix = f"{PREFIX}{self.lineage:x}."
         self._opening: asyncio.Task[None] | None = None
@@ -59,6 +61,7 @@ class Runner(Standing):
             group.create_task(self.repeat(lambda: self.status.action, self._act))
             group.create_task(self.repeat(lambda: self.status.main, self.follower.watch))
             group.create_task(self.repeat(lambda: self.status.deadline, self._wait_deadline))
+            group.create_task(self.repeat(lambda: self.status.alarm, self._wait_alarm))
             group.create_task(self._write_journal())
 
     async def repeat(
@@ -93,6 +96,14 @@ class Runner(Standing):
             if self.status.deadline == deadline:
                 self.apply(lifecycle.on_timeout)
 
+    async def _wait_alarm(self) -> None:
+        if (alarm := self.status.alarm) is not None:
+            await asyncio.sleep(alarm - time.monotonic())
+            # ssid may have been away, and not the service.
+            await self._notices.collect(everywhere=self.floats)
+            if self.status.alarm == alarm:
+                self.apply(lifecycle.on_watchdog)
+
     # -- the phases' actions -----------------------------------------------------------------------
 
     async def _act(self) -> None:
@@ -115,7 +126,8 @@ class Runner(Standing):
 
     def _forget_jobs(self) -> None:
         launcher = self._supervisor.launcher
-        used = {f"{self._prefix}{self.status.action}", self.status.main and self.run.main.key}
+        has_main = self.status.main or self.status.control
+        used = {f"{self._prefix}{self.status.action}", has_main and self.run.main.key}
         for key in launcher.keys - used:
             if key.startswith(self._prefix):
                 launcher.forget(key)
@@ -176,6 +188,8 @@ class Runner(Standing):
             await self._commands.run_helper(key, unit, Program(argv, {"PATH": OWN_PATH}))
         if unit.kind in {"service", "socket"}:
             await in_userland(lambda: execution.make_directories(unit))
+        if self.name == forwarding.SOCKET:
+            await in_userland(forwarding.give_up_link)
         if unit.kind == "socket" and not self.fds:
             self._opening = asyncio.create_task(self._open_sockets(unit))
             await asyncio.shield(self._opening)
@@ -192,17 +206,24 @@ class Runner(Standing):
         while (key := f"{self._prefix}{len(self.fds)}") in kept:
             self.fds.append(kept.pop(key))
 
-    async def _run_command(self) -> None:
+    def _list_variables(self) -> dict[str, str]:
         unit, status = self.run.unit, self.status
-        command = lifecycle.find_command(unit, status)
-        assert command
         variables = {"INVOCATION_ID": self.run.invocation, "SSI_NODE": str(self._cluster.node)}
         if status.main:
             variables["MAINPID"] = str(status.main)
         if unit.notifies:
             variables["NOTIFY_SOCKET"] = NOTIFY_SOCKET
+        if unit.watchdog_s and status.phase is Phase.START:
+            variables["WATCHDOG_USEC"] = str(round(unit.watchdog_s * 1e6))
         if status.phase in {Phase.STOP, Phase.STOP_POST}:
             variables |= lifecycle.describe_end(status)
+        return variables
+
+    async def _run_command(self) -> None:
+        unit, status = self.run.unit, self.status
+        command = lifecycle.find_command(unit, status)
+        assert command
+        variables = self._list_variables()
         own = (
             [("connection", fd) for fd in self.fds]
             if self.run.parent
@@ -211,15 +232,13 @@ class Runner(Standing):
         key, given = f"{self._prefix}{status.action}", own if status.phase is Phase.START else None
         try:
             process = await self._commands.start(key, unit, command, self.mark, variables, given)
-        except FileNotFoundError:
-            if "-" not in command.flags or lifecycle.is_main(unit, status):
-                raise
-            self.apply(lifecycle.on_exited, 0)
+        except (FileNotFoundError, PermissionError) as error:
+            self.apply(lifecycle.on_not_executed, str(error))
             return
         if self.status.action != status.action:
             return
         is_main = lifecycle.is_main(unit, status)
-        if is_main and not status.main:
+        if status.phase is Phase.START and unit.type != "forking" and not status.main:
             self.follower.note(process)
         self.apply(lifecycle.on_spawned, process.pid)
         if not is_main:
@@ -240,6 +259,8 @@ class Runner(Standing):
             parse_signal(unit.one("KillSignal", "TERM")),
             unit.timeout("TimeoutStopSec"),
         )
+        if self.status.result == lifecycle.WATCHDOG:
+            number = parse_signal(unit.one("WatchdogSignal", "ABRT"))
         if not unit.flag("SendSIGKILL", default=True):
             timeout_s = math.inf  # the unit stays held: its data allows no second process
         if unit.kill_mode == "none" or unit.kind in {"timer", "target"}:
@@ -251,6 +272,10 @@ class Runner(Standing):
                 await supervisor.stop(process, number, timeout_s=limit_s, group=False)
         if unit.kill_mode != "process":
             await self._end_all(number if unit.kill_mode != "mixed" else signal.SIGKILL, timeout_s)
+        if self.status.control and self.status.control == self.run.main.pid:
+            with contextlib.suppress(TimeoutError):
+                end = await asyncio.wait_for(supervisor.wait(self.run.main), 1)
+                self.apply(lifecycle.on_killed, end.code)
         is_late = time.monotonic() - began_s >= timeout_s
         await self._changes.wait_within(1, lambda: not self.status.main)
         return (lifecycle.TIMEOUT, "the processes had to be killed") if is_late else (SUCCESS, "")

@@ -11,10 +11,10 @@ from ssi.common.nodes import fold_nodes
 from ssi.common.textfile import make_printable
 from ssi.common.wire import Value
 from ssi.node.cluster.state.services import Active
-from ssi.node.services.units import lifecycle, sockets
+from ssi.node.services.units import sockets
 from ssi.node.services.units.catalog import is_reached
-from ssi.node.services.units.checks import find_fault, list_ignored
-from ssi.node.services.units.lifecycle import Phase
+from ssi.node.services.units.checks import INVALID, find_fault, list_ignored
+from ssi.node.services.units.lifecycle import NOT_STARTED, SUCCESS, Phase
 from ssi.node.services.units.manager import Shown
 from ssi.node.services.units.standing import Run
 from ssi.node.services.units.unit import Unit
@@ -91,8 +91,13 @@ class Picture(Value):
         unit, run, status = self.unit, self.run, self.run.status
         is_usable = self.load_state == "loaded"
         since = format_time(run.since, self.zone)
+        written = {
+            name.partition(".")[2]: " ".join(values)
+            for name, values in unit.settings.items()
+            if not name.startswith(INVALID)
+        }
         return {
-            **{name.partition(".")[2]: " ".join(values) for name, values in unit.settings.items()},
+            **written,
             "Id": unit.name, "Names": unit.name, "Description": unit.description,
             "LoadState": self.load_state, "ActiveState": self.state, "SubState": self.sub_state,
             "FragmentPath": "".join(unit.paths[:1]), "DropInPaths": " ".join(unit.paths[1:]),
@@ -102,7 +107,7 @@ class Picture(Value):
             "Triggers": unit.triggered if is_usable else "", "MainPID": str(status.main),
             "ExecMainPID": str(status.main), "ExecMainStatus": str(abs(status.code or 0)),
             "ControlPID": str(status.control), "StatusText": status.text,
-            "Result": status.result.replace(lifecycle.SKIPPED, lifecycle.SUCCESS),
+            "Result": SUCCESS if status.result in NOT_STARTED else status.result,
             "NRestarts": str(status.restarts), "InvocationID": run.invocation,
             "StateChangeTimestamp": since, "Nodes": self.where,
             "ActiveEnterTimestamp": since if self.state is Active.ACTIVE else "",

@@ -46,6 +46,8 @@ class Run(Record):
     due: float | None = None
     elapsed: float = 0.0
     """When a timer elapses next, and when it did last."""
+    handled: int = 0
+    """The number of failures for which OnFailure= has been carried out."""
     parent: str = ""
     """The socket unit that has started this instance for one connection."""
 
@@ -100,6 +102,11 @@ class Standing:
         """The mark of the processes that this node starts."""
         sessions = self.run.unit.kill_mode in {"process", "none"}
         return Mark(self.lineage, self._cluster.node, self.floats, service=True, sessions=sessions)
+
+    def log(self, error: str) -> None:
+        """Add a line to the unit's log."""
+        self._lines.append((error, True))
+        self._changes.notify()
 
     def update(self, **fields: Any) -> None:  # noqa: ANN401
         """Change and save the run."""

@@ -25,7 +25,7 @@ _ASSIGNMENT = re.compile(
 _SECONDS = {
     name: seconds
     for names, seconds in (
-        ("us usec", 1e-6), ("ms msec", 1e-3), ("s sec second seconds", 1),
+        ("us usec \u00b5s \u03bcs", 1e-6), ("ms msec", 1e-3), ("s sec second seconds", 1),
         ("m min minute minutes", 60), ("h hr hour hours", 3600), ("d day days", 86400),
         ("w week weeks", 604800), ("M month months", 2629800), ("y year years", 31557600),
     )
@@ -107,7 +107,7 @@ def parse_span(text: str) -> float:
     """Return the seconds of a time span such as ``1min 30s``; raises UsageError."""
     if text == "infinity":
         return math.inf
-    parts = re.findall(r"(\d+\.?\d*|\.\d+)\s*([A-Za-z]*)", text)
+    parts = re.findall(r"(\+?\d*\.?\d+)\s*([^\W\d]*)", text)
     is_whole = parts and "".join(map("".join, parts)) == "".join(text.split())
     if not is_whole or any(unit and unit not in _SECONDS for _, unit in parts):
         raise UsageError(f"{text!r} is no time span")
@@ -125,11 +125,12 @@ def parse_signal(text: str) -> int:
 
 
 def parse_size(text: str) -> int:
-    """Return a number that may end in K, M, G or T; raises UsageError."""
-    found = re.fullmatch(r"(\d+)([KMGT]?)", text)
+    """Return a number such as 4096, 64K or 1.5G; raises UsageError."""
+    found = re.fullmatch(r"(\d{1,20})(\.\d+)? *([BKMGTPE]?)", text)
     if found is None:
         raise UsageError(f"{text!r} is no number")
-    return int(found[1]) << 10 * " KMGT".index(found[2] or " ")
+    factor = 1 << 10 * "BKMGTPE".index(found[3] or "B")
+    return int(found[1]) * factor + int(float(found[2] or 0) * factor)
 
 
 def expand_specifiers(value: str, name: str, facts: Mapping[str, str]) -> str:

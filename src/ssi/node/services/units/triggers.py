@@ -1,24 +1,28 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""An active timer or socket waits for its event, and then has its service started."""
+"""A timer's elapse, a socket's client and a unit's failure each have another unit started."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import datetime as dt
 import os
 import socket
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
 
 from ssi.common.changes import Changes
+from ssi.common.errors import SsiError
 from ssi.node.base.waiting import wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Verb
-from ssi.node.services.units import plan, timers
+from ssi.node.cluster.state.view import View
+from ssi.node.services.units import plan, stamps, timers
+from ssi.node.services.units.calendar import parse_event
 from ssi.node.services.units.orders import give
 from ssi.node.services.units.runner import Runner
+from ssi.node.services.units.timers import Times
 from ssi.node.userland.inside import in_userland
 
 CLOCK_S = 60.0
@@ -28,24 +32,22 @@ PAUSE_S = 1.0
 """A socket starts a service that fails no more often than this."""
 
 
-def _name_stamp(runner: Runner) -> Path:
-    return timers.STAMPS / f"stamp-{runner.name}"
+async def _begin_timer(runner: Runner, view: View) -> tuple[Times, float]:
+    """Return a timer's times and its stamp. On its next node, a timer goes on where it was."""
+    run = runner.run
 
+    def begin() -> tuple[Times, float]:
+        times = stamps.read_record(runner.name, Times)
+        if times.life != view.life:
+            times = Times(view.life, booted=min(one.time for one in view.transitions))
+        if times.serial != run.status.serial:
+            times = replace(times, serial=run.status.serial, began=run.began)
+            stamps.write_record(runner.name, times)
+        if run.unit.flag("Persistent") and not stamps.read_stamp(runner.name):
+            stamps.write_stamp(runner.name, times.began)
+        return times, stamps.read_stamp(runner.name)
 
-def _read_times(runner: Runner) -> tuple[float, Mapping[str, dt.tzinfo]]:
-    """Return when a timer elapsed last, and its time zones."""
-    names = {timers.parse_event(text).zone for text in runner.run.unit.all("OnCalendar")}
-    stamp = _name_stamp(runner)
-    return stamp.stat().st_mtime if stamp.exists() else 0, {
-        one: timers.read_zone(one) for one in names
-    }
-
-
-def _write_stamp(stamp: Path, moment: float) -> None:
-    stamp.parent.mkdir(parents=True, exist_ok=True)
-    with stamp.open("w") as file:
-        os.utime(file.fileno(), (moment, moment))
-        os.fsync(file.fileno())
+    return await in_userland(begin)
 
 
 def _runs(cluster: Cluster, service: str) -> bool:
@@ -59,31 +61,49 @@ def _runs(cluster: Cluster, service: str) -> bool:
 
 async def follow_timer(runner: Runner, cluster: Cluster) -> None:
     """Start the timer's service each time that the timer elapses, until cancelled."""
-    unit, began = runner.run.unit, runner.run.began
-    last, zones = await in_userland(lambda: _read_times(runner))
-    booted = min(one.time for one in cluster.state.view.transitions)
-    bases = {"OnActiveSec": began, "OnBootSec": booted, "OnStartupSec": booted}
-    if last > booted:
-        bases |= {"OnUnitActiveSec": last, "OnUnitInactiveSec": last}
-    if last < began and not unit.flag("Persistent"):
-        # The next init node must not repeat what has elapsed in this life of the cluster.
-        last = began if last > booted else 0
+    unit, service = runner.run.unit, runner.run.unit.triggered
+    names = {parse_event(text).zone for text in unit.all("OnCalendar")}
+    zones = await in_userland(lambda: {name: timers.read_zone(name) for name in names})
+    times, stamp = await _begin_timer(runner, cluster.state.view)
+
+    async def save(times: Times) -> Times:
+        await in_userland(partial(stamps.write_record, runner.name, times))
+        return times
+
+    if not times.active and cluster.state.services.list_reports(cluster.state.view, service):
+        # The service has run before its timer started.
+        times = await save(replace(times, active=times.began, inactive=times.began))
     while True:
-        if _runs(cluster, unit.triggered):
-            bases["OnUnitActiveSec"] = time.time()
-            runner.update(due=None)
-            await cluster.changes.wait_for(lambda: not _runs(cluster, unit.triggered))
-            bases["OnUnitInactiveSec"] = time.time()
-        due = timers.find_elapse(unit, last, bases, zones)
-        runner.update(due=due, elapsed=last)
+        if _runs(cluster, service):
+            if times.active <= times.inactive:
+                times = await save(replace(times, active=time.time()))
+            runner.update(due=None, elapsed=times.elapsed or stamp)
+            await cluster.changes.wait_for(lambda: not _runs(cluster, service))
+        if times.active > times.inactive:
+            times = await save(replace(times, inactive=time.time()))
+        due = timers.find_elapse(unit, times, stamp, zones)
+        runner.update(due=due, elapsed=times.elapsed or stamp)
         if due is None or due > time.time():
             left_s = min(CLOCK_S, due - time.time()) if due else None
-            await cluster.changes.wait_within(left_s, lambda: _runs(cluster, unit.triggered))
+            await cluster.changes.wait_within(left_s, lambda: _runs(cluster, service))
             continue
-        last = time.time()
-        await in_userland(lambda moment=last: _write_stamp(_name_stamp(runner), moment))  # type: ignore[misc]
-        await give(cluster, Verb.START, [unit.triggered], is_manual=False)
-        bases |= {"OnUnitActiveSec": last, "OnUnitInactiveSec": last}
+        stamp = time.time()
+        times = await save(replace(times, elapsed=stamp, active=stamp))
+        await in_userland(partial(stamps.write_stamp, runner.name, stamp))
+        await give(cluster, Verb.START, [service], is_manual=False)
+
+
+async def follow_failures(runner: Runner, cluster: Cluster, changes: Changes) -> None:
+    """Start the units of OnFailure= after each failure, until cancelled."""
+    while True:
+        await changes.wait_for(lambda: runner.status.failures > runner.run.handled)
+        failures = runner.status.failures
+        for name in runner.run.unit.names("OnFailure"):
+            try:
+                await give(cluster, Verb.START, [name], is_manual=False)
+            except (OSError, SsiError) as error:
+                runner.log(f"OnFailure={name}: {error}")
+        runner.update(handled=failures)
 
 
 async def _wait_client(fds: Sequence[int]) -> int:

@@ -152,6 +152,12 @@ class Unit(Record):
         return self.choice("KillMode", "control-group", "mixed", "process", "none")
 
     @property
+    def watchdog_s(self) -> float:
+        """The seconds of WatchdogSec=; 0 if there is no watchdog."""
+        span_s = parse_span(self.one("WatchdogSec", "0"))
+        return span_s if span_s < math.inf else 0
+
+    @property
     def needs_node(self) -> bool:
         """Whether the unit has files in its node's own /run, or processes that outlive it."""
         has_files = self.is_script or bool(self.all("RuntimeDirectory"))
@@ -161,7 +167,8 @@ class Unit(Record):
     @property
     def notifies(self) -> bool:
         """Whether the unit's processes may send the messages of sd_notify(3)."""
-        return self.type == "notify" or self.one("NotifyAccess", "none") != "none"
+        is_implied = self.type == "notify" or bool(self.watchdog_s)
+        return is_implied or self.one("NotifyAccess", "none") != "none"
 
     @property
     def can_reload(self) -> bool:

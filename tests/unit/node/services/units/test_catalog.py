@@ -56,3 +56,23 @@ def test_a_boot_starts_what_is_enabled_and_what_that_pulls_in(tmp_path: Path) ->
         **dict.fromkeys(("etc/rc2.d/S01off", "etc/rc3.d/S01old.sh", "etc/rc2.d/K01old.sh"), "x"),
     })  # fmt: skip
     assert catalog.find_enabled() == {"a.service": "2345", "b.service": "2345", "old.service": "3"}
+
+
+def test_a_reached_target_starts_what_it_wants_and_waits_for_it(tmp_path: Path) -> None:
+    files = {
+        f"{LIB}/tunnel.service": "[Service]\n",
+        f"{LIB}/client.service": "[Unit]\nAfter=network-online.target\n",
+        f"{ETC}/network-online.target.wants/tunnel.service": "x",
+        f"{ETC}/network-online.target.wants/client.service": "x",
+        f"{LIB}/rc-local.service": "[Service]\n",
+        "etc/rc.local": "#!/bin/sh\n",
+    }
+    catalog = make_root(tmp_path, files)
+    assert catalog.find_enabled().keys() == {"tunnel.service", "client.service", "rc-local.service"}
+    assert catalog.find_links(catalog.load("client.service")).after == ("tunnel.service",)
+
+
+def test_a_boot_starts_the_unit_that_names_the_conflict(tmp_path: Path) -> None:
+    files = {f"{LIB}/a.service": "[Service]\n", f"{LIB}/b.service": "[Unit]\nConflicts=a.service\n"}
+    files |= {f"{ETC}/multi-user.target.wants/{name}.service": "x" for name in "ab"}
+    assert make_root(tmp_path, files).find_enabled().keys() == {"b.service"}

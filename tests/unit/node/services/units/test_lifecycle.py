@@ -87,7 +87,8 @@ def test_restarts_end_at_the_limit() -> None:
     life.order(Verb.START)
     while life.settle() is Phase.RUNNING:
         life.end_main(1)
-    assert (len(life.ran), life.status.result) == (5, "start-limit-hit")
+    assert (len(life.ran), life.status.result) == (5, "exit-code")
+    assert "repeated too quickly" in life.status.reason
 
 
 def test_a_service_that_dies_with_another_node_starts_again() -> None:

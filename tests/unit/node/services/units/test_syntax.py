@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import datetime as dt
-
 import pytest
 
 from ssi.common.errors import UsageError
@@ -15,7 +13,6 @@ from ssi.node.services.units.syntax import (
     parse_environment,
     parse_span,
 )
-from ssi.node.services.units.timers import find_elapse, find_next, parse_event
 from support.units import make_unit
 
 
@@ -65,34 +62,3 @@ def test_a_wrong_setting_refuses_the_unit(line: str) -> None:
 def test_settings_without_effect_are_named() -> None:
     unit = make_unit("ExecStart=/bin/a", "Type=dbus", "Usr=x", "X-Own=1", "[Sevrice]", "User=x")
     assert list_ignored(unit) == ["Type=dbus", "Usr=", "User="]
-
-
-NOW = dt.datetime(2026, 2, 10, 12, 30, 15, tzinfo=dt.UTC).timestamp()  # a Tuesday
-
-
-@pytest.mark.parametrize(
-    ("text", "wanted"),
-    [("daily", "2026-02-11 00:00:00"), ("weekly", "2026-02-16 00:00:00"),
-     ("quarterly", "2026-04-01 00:00:00"), ("*:09,39", "2026-02-10 12:39:00"),
-     ("*-*-* 6,18:00", "2026-02-10 18:00:00"), ("*:*:0/10", "2026-02-10 12:30:20"),
-     ("Sun *-*-1..7 1:00:00", "2026-03-01 01:00:00"), ("Thu..Fri 9:00 UTC", "2026-02-12 09:00:00"),
-     ("*-02~01", "2026-02-28 00:00:00"), ("02-29", "2028-02-29 00:00:00"), ("2025-1-1", None)],
-)  # fmt: skip
-def test_calendar_events(text: str, wanted: str | None) -> None:
-    moment = find_next(parse_event(text), NOW, dt.UTC)
-    assert (moment and f"{dt.datetime.fromtimestamp(moment, dt.UTC):%F %T}") == wanted
-
-
-@pytest.mark.parametrize("text", ["", "dayly", "25:00", "*-13-01", "*:0/0"])
-def test_a_wrong_calendar_event(text: str) -> None:
-    with pytest.raises(UsageError):
-        parse_event(text)
-
-
-def test_a_timer_counts_from_its_last_elapse() -> None:
-    timer = make_unit("OnBootSec=1min", "OnUnitActiveSec=1h", name="a.timer")
-    bases = {"OnActiveSec": NOW, "OnBootSec": NOW}
-    assert find_elapse(timer, 0, bases, {}) == NOW + 60
-    assert find_elapse(timer, NOW + 61, {**bases, "OnUnitActiveSec": NOW + 61}, {}) == NOW + 3661
-    daily = make_unit("OnCalendar=daily", name="a.timer")
-    assert find_elapse(daily, NOW - 3 * 86400, bases, {"": dt.UTC}) < NOW, "one was missed"

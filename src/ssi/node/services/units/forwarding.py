@@ -1,0 +1,77 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""While syslog.socket listens, its node sends it the syslogs of all nodes, as journald would."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import socket
+from collections.abc import Sequence
+from pathlib import Path
+
+from ssi.common.changes import Changes
+from ssi.common.wire import Record
+from ssi.node.services.units import journal, stamps
+from ssi.node.services.units.lifecycle import UP
+from ssi.node.services.units.standing import Standing
+from ssi.node.userland.inside import in_userland
+
+logger = logging.getLogger(__name__)
+
+SOCKET = "syslog.socket"
+ADDRESS = "/run/systemd/journal/syslog"
+POLL_S = 0.5
+"""No event reports a line in another node's log."""
+SEND_S = 2.0
+
+_NAMES = "kern user mail daemon auth syslog lpr news uucp cron authpriv ftp"
+_FACILITIES = {name: number for number, name in enumerate(_NAMES.split())}
+_FACILITIES |= {f"local{number}": 16 + number for number in range(8)}
+
+
+class Cursor(Record):
+    """The inode of each log, and how many of its bytes are sent."""
+
+    sent: Sequence[tuple[int, int]] = ()
+
+
+def give_up_link() -> None:
+    """Leave /var/log/syslog to the socket's daemon, which would else write into a node's log."""
+    link = Path("/var/log/syslog")
+    if link.is_symlink() and link.readlink() == Path("cluster/syslog"):
+        link.unlink()
+
+
+def _send_new() -> None:
+    before = dict(stamps.read_record(SOCKET, Cursor).sent)
+    sent, read = dict(before), dict(before)
+    # A daemon that restarts, or is busy, gets the rest at the next look.
+    with (
+        socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender,
+        contextlib.suppress(TimeoutError, ConnectionError, FileNotFoundError),
+    ):
+        sender.settimeout(SEND_S)
+        sender.connect(ADDRESS)
+        for line in journal.read_lines(read):
+            if line.facility in _FACILITIES:
+                priority = 8 * _FACILITIES[line.facility] + line.level
+                sender.send(f"<{priority}>{line.time:%b %e %T} {line.source}: {line.text}".encode())
+            sent = dict(read)
+        sent = read
+    if sent != before:
+        stamps.write_record(SOCKET, Cursor(tuple(sent.items())))
+
+
+async def run(unit: Standing, changes: Changes) -> None:
+    """Send each line once, until cancelled. After a crash, the last lines may come twice."""
+    last_error = ""
+    while True:
+        await changes.wait_for(lambda: unit.status.phase in UP)
+        try:
+            await in_userland(_send_new)
+        except OSError as error:
+            if str(error) != last_error:
+                logger.warning("%s: %s", SOCKET, error)
+            last_error = str(error)
+        await asyncio.sleep(POLL_S)

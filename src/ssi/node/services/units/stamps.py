@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The units' own files in the root. The functions run in a thread of `in_userland`."""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+from typing import TypeVar
+
+from ssi.common import wire
+from ssi.common.errors import ProtocolError
+
+R = TypeVar("R", bound=wire.Record)
+
+STAMPS = Path("/var/lib/systemd/timers")
+"""As with systemd, a file's time says when its timer elapsed last, or first started."""
+RECORDS = Path("/var/lib/ssi/units")
+
+
+def read_stamp(name: str) -> float:
+    """Return the time of a timer's stamp, or 0. A stamp from the future would hold the timer."""
+    stamp = STAMPS / f"stamp-{name}"
+    return min(stamp.stat().st_mtime, time.time()) if stamp.exists() else 0
+
+
+def write_stamp(name: str, moment: float) -> None:
+    """Set the time of a timer's stamp, on the disk."""
+    STAMPS.mkdir(parents=True, exist_ok=True)
+    with (STAMPS / f"stamp-{name}").open("w") as file:
+        os.utime(file.fileno(), (moment, moment))
+        os.fsync(file.fileno())
+
+
+def read_record(name: str, kind: type[R]) -> R:
+    """Return what the unit's last node has left, or else an empty record."""
+    try:
+        return wire.load(kind, wire.decode((RECORDS / name).read_bytes()))
+    except (FileNotFoundError, ProtocolError):
+        return kind()
+
+
+def write_record(name: str, record: wire.Record) -> None:
+    """Leave a record for the unit's next node. GFS2's journal keeps a small write whole."""
+    RECORDS.mkdir(parents=True, exist_ok=True)
+    with os.fdopen(os.open(RECORDS / name, os.O_WRONLY | os.O_CREAT, 0o644), "wb", 0) as file:
+        file.write(wire.encode(record).rjust(os.fstat(file.fileno()).st_size))
+        os.fsync(file.fileno())
