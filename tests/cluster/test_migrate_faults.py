@@ -14,7 +14,7 @@ import pytest
 
 from ssi.host.paths import TOP
 from ssi.testing import wait_until
-from support.clusters import FIND_DAEMON, Cluster
+from support.clusters import FIND_DAEMON, Cluster, run_in_ramdisk
 from support.deaths import crash_at, die_at
 from support.marks import slowly
 
@@ -221,6 +221,9 @@ def test_many_moves_of_several_at_once(trio: Cluster) -> None:
         lost += 1
         with contextlib.suppress(TimeoutError):
             wait_until(lambda: has_ended(read_moves(trio)), "some time", timeout=EVERY_S)
+    for node in NODES:  # a fault that no move has reached would hit a later test
+        trio.node(node).wait_until("true")
+        assert run_in_ramdisk(trio, node, "rm -f /run/ssi/public/fault").status == 0
     *wrong, last = read_moves(trio)
     assert not wrong
     logger.info("%s of %d have moved, ended; node lost %d times", last, MANY, lost)
