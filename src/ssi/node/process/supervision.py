@@ -106,7 +106,8 @@ def _read_exit(process: Process, pidfd: int) -> int | None:
     """Return the wait status of another parent's child, which has just ended."""
     with contextlib.suppress(OSError, IndexError):
         fields = read_stat(process.pid)
-        if fields[STATE] == "Z" and int(fields[START]) == process.start_time:
+        # The kernel reaps an orphan itself. The pidfd wakes ssid before it has the status.
+        if fields[STATE] in "ZX" and int(fields[START]) == process.start_time:
             return int(fields[EXIT_CODE])
     with contextlib.suppress(OSError):
         known, status = _INFO.unpack(fcntl.ioctl(pidfd, _GET_INFO, _INFO.pack(_HAS_EXIT, 0)))
