@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from ssi.common.textfile import make_printable
+from ssi.common.tools import BIN
 from ssi.common.wire import Record
 from ssi.node.base.processes import state_of
 from ssi.node.base.waiting import wait_at_most
@@ -21,6 +22,16 @@ logger = logging.getLogger(__name__)
 TELL_S = 5.0
 AT_ONCE, MAX_REASON = 40, 200
 """So many processes fit in a request."""
+
+_HELPERS = {"/usr/lib/ssi/launcher", "/usr/lib/ssi/porter", f"{BIN}/logger"}
+
+
+def _is_helper(pid: int) -> bool:
+    """Return whether a process is the node's own."""
+    with contextlib.suppress(FileNotFoundError):
+        program = str(Path(f"/proc/{pid}/exe").readlink()).removeprefix("/sysroot")
+        return program in _HELPERS
+    return False
 
 
 class Ended(Record):
@@ -56,7 +67,7 @@ class Endings:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
                 reason = make_printable(reasons.get(pid, "it began too late")[:MAX_REASON])
-                if state_of(pid) != "Z":
+                if state_of(pid) != "Z" and not _is_helper(pid):
                     ended.append(Ended(self._rpc.node, pid, make_printable(name), reason))
                     logger.warning("%s", ended[-1])
         for first in range(0, len(ended), AT_ONCE):
