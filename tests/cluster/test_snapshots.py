@@ -72,3 +72,23 @@ def test_a_stopped_cluster(builder):
         assert "10G" in node.run("df", "-h", "/").stdout
         cluster.crash(1)
         assert "--memory 200M" in ssi.try_("start", "1").err
+
+
+def test_a_crash_is_no_damage_and_a_repair_spoils_nothing(builder):
+    ssi = builder
+    ssi("start", "2", "--fresh", "--no-file")
+    try:
+        script = "exec 3>gone; seq 99999 >&3; rm gone; seq 9999 >kept; sync; "
+        script += "setsid sleep 999 <&- >&- 2>&- &"
+        ssi("exec", "-n", "2", "--", "sh", "-c", script)
+        ssi("rm", "1", "2")
+        checked = ssi.try_("root", "check")
+        assert (checked.status, "unused space" in checked.err) == (0, True), checked
+        ssi("root", "check", "--repair")
+        ssi("start", "--again")
+        ssi("stop")
+        checked = ssi.try_("root", "check")
+        assert (checked.status, checked.err) == (0, "")
+    finally:
+        ssi.try_("stop")
+        ssi("clean", "--kept")

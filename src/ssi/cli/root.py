@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import argparse
 
-from ssi.cli.output import print_line
+from ssi.cli.output import print_line, talk
 from ssi.cli.request import cluster_option
 from ssi.common.errors import SsiError, UsageError
 from ssi.common.sizes import parse_mib
+from ssi.host.cluster.fsck import Finding
 from ssi.host.cluster.maintenance import check_root, grow_root
 from ssi.host.cluster.spec import choose_kept
 
@@ -33,7 +34,9 @@ def run(args: argparse.Namespace) -> int:
     if args.size:
         grow_root(place, parse_mib(args.size, "size", 1, 1 << 20))
         print_line(f"The root of cluster {place.id} has grown to {args.size}")
-    elif check_root(place, repair=args.repair):
+    elif (finding := check_root(place, repair=args.repair)) is not Finding.DAMAGED:
+        if finding is Finding.UNTIDY:
+            talk("a crash has left unused space or wrong sums for `df`; `--repair` tidies them")
         print_line(f"The root of cluster {place.id} is sound")
     else:
         hint = None if args.repair else "save a snapshot, and then say `ssi root check --repair`"

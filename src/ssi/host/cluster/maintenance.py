@@ -9,6 +9,7 @@ import os
 import re
 import shlex
 import shutil
+import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -16,6 +17,7 @@ from typing import IO
 
 from ssi.common.errors import SsiError, UsageError
 from ssi.host.build.artifacts import find_artifacts
+from ssi.host.cluster.fsck import Finding, judge
 from ssi.host.cluster.kept import stopped
 from ssi.host.cluster.member import read_tail
 from ssi.host.cluster.spec import ClusterPlace
@@ -94,13 +96,24 @@ def run_inside(place: ClusterPlace, node: int, argv: Sequence[str], output: int)
         return _run_script(place, lock, script, output=output, more=more)
 
 
-def check_root(place: ClusterPlace, *, repair: bool) -> bool:
-    """Run fsck, which shows what it finds; return whether the root is sound now."""
-    with stopped(place) as lock:
+def check_root(place: ClusterPlace, *, repair: bool) -> Finding:
+    """Run fsck, which shows what it finds; return the root's state afterwards."""
+    replay = f"! {MOUNT} || umount /sysroot"
+    with stopped(place) as lock, tempfile.TemporaryFile(dir=place.state) as said:
         if repair:
-            return _run_script(place, lock, "fsck.gfs2 -y /dev/ubda") in {0, 1}
-        script = f"! {MOUNT} || umount /sysroot; fsck.gfs2 -n /dev/ubda"
-        return _run_script(place, lock, script, dry=True) == 0
+            # After fsck's own replay, a crashed node's share of the counts would be added again.
+            with contextlib.suppress(SsiError):  # the damage may end this kernel
+                _run_script(place, lock, replay)
+            status = _run_script(place, lock, "fsck.gfs2 -y /dev/ubda")
+            return Finding.SOUND if status in {0, 1} else Finding.DAMAGED
+        script = f"{replay}; fsck.gfs2 -n /dev/ubda 2>&1"
+        status = _run_script(place, lock, script, output=said.fileno(), dry=True)
+        said.seek(0)
+        report = said.read().decode(errors="replace")
+    finding = judge(status, report)
+    if finding is not Finding.UNTIDY:  # else fsck has two lines for each unused block
+        sys.stdout.write(report)
+    return finding
 
 
 def grow_root(place: ClusterPlace, size_mib: int) -> None:

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""What the report of `fsck.gfs2 -n` means. A line that is not known here counts as damage."""
+
+from __future__ import annotations
+
+import enum
+import re
+
+UNCORRECTED = 4
+
+_HARMLESS = re.compile(
+    r"""
+    # The progress.
+      (Initializing|Starting|Reconciling)\ .* | \w+\ completed\ in\ .* | fsck.gfs2\ complete
+    | Validating\ resource\ group\ index\. | Level\ 1\ resource\ .* | \(level\ 1\ passed\)
+    # Blocks that no file has, such as those of a deleted file that a crashed node had open.
+    | Block\ .*\ but\ FSCK\ saw\ 0\ \(free\) | Bitmap\ at\ block\ .*\ left\ inconsistent
+    | RG\ .*\ count\ inconsistent:\ .* | Resource\ group\ counts\ left\ inconsistent
+    # The sums for `df`.
+    | The\ statfs\ file\ (is\ wrong:|was\ not\ fixed\.) | \w+\ statfs\ values:
+    | (blocks|free|dinodes):\ .*
+    """,
+    re.VERBOSE,
+)
+
+
+class Finding(enum.Enum):
+    """The state of a file system."""
+
+    SOUND = enum.auto()
+    UNTIDY = enum.auto()
+    """All files are whole, but some free space is not counted as such."""
+    DAMAGED = enum.auto()
+
+
+def judge(status: int, report: str) -> Finding:
+    """Return the meaning of fsck's exit status and output."""
+    if status == 0:
+        return Finding.SOUND
+    lines = map(str.strip, re.sub(r"\d+ percent complete\.", "", report).splitlines())
+    # A group's counts are wrong in earnest unless its unused blocks explain that.
+    is_explained = "RG #" not in report or "FSCK saw 0" in report
+    is_harmless = is_explained and all(_HARMLESS.fullmatch(line) for line in lines if line)
+    return Finding.UNTIDY if status == UNCORRECTED and is_harmless else Finding.DAMAGED
