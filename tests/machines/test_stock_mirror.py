@@ -110,9 +110,20 @@ def test_one_half_starts_alone_when_the_administrator_says_so(machines):
     boot(beta)
     wait_whole(alpha)
     alpha.run("echo kept >both; sync")
-    beta.run("""mount /dev/vda1 /mnt && sed -i '/linux/s/$/ ssi.alone=yes/' /mnt/boot/grub/ssi/*.cfg
+    beta.run("""mount /dev/vda1 /mnt &&
+        sed -i '/linux/s/$/ ssi.alone=yes ssi.version=next/' /mnt/boot/grub/ssi/*.cfg
         umount /mnt""")
     alpha.pull_plug()
     beta.pull_plug()
     boot(beta)
     assert beta.run("cat both; cluster") == "kept\n2\n"
+
+
+def test_a_machine_of_another_version_is_refused(machines):
+    """The last boot has given beta another version."""
+    alpha, beta, _ = machines
+    alpha.switch_on()
+    alpha.wait_off()
+    assert "node2 has another version" in alpha.console.read_text(errors="replace")
+    wait_until(lambda: "node1 has another version" in beta.run("ssi logs"), "the log says why")
+    assert beta.run("touch both; cluster") == "2\n"

@@ -32,6 +32,8 @@ class Settings:
     """A storage node's half of the mirror."""
     alone: str = ""
     """Set by an administrator who knows that the other half is lost."""
+    version: str = ""
+    """Replaces the version that a machine's warden reports."""
     platform: str = "virtual"
     swap: str = "/dev/ubdb"
     line: str = "/dev/ttyS0"

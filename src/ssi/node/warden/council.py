@@ -17,6 +17,9 @@ from ssi.common.machine import Bmc
 from ssi.common.nodes import NodeNumber
 from ssi.common.wire import Natural, Record
 
+ANY_VERSION = "any"
+"""The administrator lets this machine in, so that `ssi renew` can reach its disk."""
+
 QUIET_S = 1.5
 """Three reports are missing."""
 
@@ -143,7 +146,12 @@ class Council:
     def list_other_versions(self) -> list[int]:
         """Return the nodes with locks that keep this joiner out: their states would part."""
         admitted = (one for one in self.others.values() if one.rank is not Rank.JOINER)
-        differing = [one.node for one in admitted if one.version != self.own.version]
+        differing = [
+            one.node
+            for one in admitted
+            if one.version != self.own.version
+            and ANY_VERSION not in {one.version, self.own.version}
+        ]
         return differing if self.own.rank is Rank.JOINER else []
 
     def find_order(self, *, mirrored: bool) -> Order | None:

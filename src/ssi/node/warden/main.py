@@ -64,7 +64,11 @@ async def _prepare(machine: Machine) -> Warden:
     ours, theirs = os.openpty()
     tty.setraw(theirs)
     own = Report(
-        machine.node, boot, bmc=machine.bmc, alone=_is_alone(machine), version=VERSION.read_text()
+        machine.node,
+        boot,
+        bmc=machine.bmc,
+        alone=_is_alone(machine),
+        version=read_settings().version or VERSION.read_text(),
     )
     warden = Warden(machine, own, await wrap_line(ours), lease, watchdog_s)
     _publish_settings(machine, os.ttyname(theirs))
