@@ -96,7 +96,8 @@ class Words(Value):
     @property
     def only_propagates(self) -> bool:
         """Whether the command changes nothing but the propagation of an existing mount."""
-        return len(self.operands) == 1 and {*self.options.split(",")} <= {*_PROPAGATIONS.values()}
+        is_bare = len(self.operands) == 1 and "options" not in self.flags
+        return is_bare and {*self.options.split(",")} <= {*_PROPAGATIONS.values()}
 
     def check_passable(self) -> None:
         """Raise FlagError if ssid cannot carry out the command on other nodes."""
@@ -123,11 +124,12 @@ def parse_words(argv: Sequence[str], known: Mapping[str, str]) -> Words:
     except getopt.GetoptError as error:
         raise FlagError(error.msg) from error
     named = [(names.get(flag, flag).strip("-="), value) for flag, value in pairs]
-    for name in _REDIRECTING & dict(named).keys():
-        raise FlagError(f"--{name} is not supported in a cluster")
     options = [
         _AS_OPTION.get(name, value) for name, value in named if name in {"options", *_AS_OPTION}
     ]
     sources = [_AS_TAG[name] + value for name, value in named if name in _AS_TAG]
     targets = [value for name, value in named if name == "target"]
-    return Words(dict(named), ",".join(options), [*sources, *operands, *targets])
+    words = Words(dict(named), ",".join(options), [*sources, *operands, *targets])
+    if (refused := _REDIRECTING & words.flags.keys()) and not words.changes_nothing:
+        raise FlagError(f"--{min(refused)} is not supported in a cluster")
+    return words
