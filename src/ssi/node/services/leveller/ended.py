@@ -11,7 +11,7 @@ from pathlib import Path
 from ssi.common.textfile import make_printable
 from ssi.common.tools import BIN
 from ssi.common.wire import Record
-from ssi.node.base.processes import state_of
+from ssi.node.base.processes import has_flag, state_of
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
@@ -23,6 +23,7 @@ TELL_S = 5.0
 AT_ONCE, MAX_REASON = 40, 200
 """So many processes fit in a request."""
 
+KERNEL_THREAD = 0x200000  # PF_KTHREAD
 _HELPERS = {"/usr/lib/ssi/launcher", "/usr/lib/ssi/porter", f"{BIN}/logger"}
 
 
@@ -31,7 +32,7 @@ def _is_helper(pid: int) -> bool:
     with contextlib.suppress(FileNotFoundError):
         program = str(Path(f"/proc/{pid}/exe").readlink()).removeprefix("/sysroot")
         return program in _HELPERS
-    return False
+    return has_flag(pid, KERNEL_THREAD)
 
 
 class Ended(Record):
