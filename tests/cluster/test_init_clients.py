@@ -51,7 +51,7 @@ def test_rsyslog_gets_the_lines_of_all_nodes(trio):
             return trio.try_run(3, "cat", "/var/log/auth.log").out.count(f"probe: {word}")
 
         for node in nodes:
-            trio.run(node, "logger", "-p", "auth.notice", "-t", "probe", word, str(node))
+            trio.run(node, "logger", "-p", "auth.notice", "-t", "a probe", word, str(node))
             trio.run(node, "logger", "-t", "plain", word, str(node))
         wait_until(lambda: count() == len(nodes), f"auth.log has the {word} lines")
         trio.node(3).wait_until("grep", f"plain: {word} 3", "/var/log/syslog")
@@ -62,3 +62,5 @@ def test_rsyslog_gets_the_lines_of_all_nodes(trio):
     check("rotated", 1, 2, 3)
     trio.crash(1)
     check("failover", 2, 3)
+    trio.run(2, "sh", "-ec", "dpkg --purge rsyslog; telinit q; logger purged")
+    trio.node(2).wait_until("grep", "purged", "/var/log/syslog")

@@ -142,6 +142,8 @@ class SetEnabled(Operation[Services], kind="enabled"):
     def apply(self, now: Services, view: View) -> Services:
         orders = {name: order for name, order in now.orders.items() if name not in self.reset}
         links = {**now.links, **self.links}
+        starting = self.enabled.keys() - now.enabled.keys() - orders.keys()
+        orders |= dict.fromkeys(sorted(list_conflicting(links, starting)), Order(Verb.STOP))
         return _tidy(
             dataclasses.replace(now, enabled=self.enabled, links=links, orders=orders), view
         )

@@ -250,7 +250,8 @@ class Run:
         """Wait until the program has ended, or the daemon that it has made of itself."""
         until = time.monotonic() + DAEMONIZES_S
         while True:
-            if self._state is SlotState.DAEMONIZE and await self._has_settled():
+            # By then a wrapper script has also executed its program.
+            if await self._has_settled() and self._state is SlotState.DAEMONIZE:
                 self._note(self._pid, SlotState.OK)
             name = _read_name(self._pid)
             code = (await self._supervisor.wait(self._process)).code

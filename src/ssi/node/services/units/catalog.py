@@ -301,14 +301,14 @@ class Catalog:
         if os.access(self._root / "etc/rc.local", os.X_OK):
             wanted.append("rc-local.service")
         enabled = dict.fromkeys(self.pull(wanted), LEVELS)
-        for name in sorted(enabled):
-            if name in enabled:  # of two units, the one with Conflicts= starts
-                for other in {*self.list_related(self.load(name), "Conflicts")} - {name}:
-                    enabled.pop(other, None)
         for level in LEVELS:
             for link in _list(self._root / f"etc/rc{level}.d"):
                 name = complete_name(link[3:])
                 is_started = re.match(r"S\d\d", link) and is_run(name) and self.load(name).is_script
                 if is_started and level not in enabled.get(name, ""):
                     enabled[name] = enabled.get(name, "") + level
+        for name in sorted(enabled):
+            if name in enabled:  # of two units, the one with Conflicts= starts
+                for other in {*self.list_related(self.load(name), "Conflicts")} - {name}:
+                    enabled.pop(other, None)
         return enabled

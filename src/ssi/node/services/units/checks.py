@@ -83,7 +83,7 @@ def skip_invalid(unit: Unit) -> Unit:
     settings: dict[str, tuple[str, ...]] = {}
     for name, values in unit.settings.items():
         settings[name] = ()
-        for value in values:
+        for value in " ".join(values).split() if name.endswith("ExitStatus") else values:
             alone = Unit(unit.name, settings={"Service.ExecStart": ("true",), name: (value,)})
             place = name if _is_valid(alone) else f"{INVALID}.{name.partition('.')[2]}"
             settings[place] = (*settings.get(place, ()), value)

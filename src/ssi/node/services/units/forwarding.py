@@ -7,12 +7,15 @@ import asyncio
 import contextlib
 import logging
 import socket
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
 from ssi.common.changes import Changes
 from ssi.common.wire import Record
-from ssi.node.services.units import journal, stamps
+from ssi.node.cluster.cluster import Cluster
+from ssi.node.services.units import journal, plan, stamps
+from ssi.node.services.units.catalog import Catalog
 from ssi.node.services.units.lifecycle import UP
 from ssi.node.services.units.standing import Standing
 from ssi.node.userland.inside import in_userland
@@ -21,6 +24,7 @@ logger = logging.getLogger(__name__)
 
 SOCKET = "syslog.socket"
 ADDRESS = "/run/systemd/journal/syslog"
+LINK, OWN_LOG = Path("/var/log/syslog"), Path("cluster/syslog")
 POLL_S = 0.5
 """No event reports a line in another node's log."""
 SEND_S = 2.0
@@ -38,9 +42,19 @@ class Cursor(Record):
 
 def give_up_link() -> None:
     """Leave /var/log/syslog to the socket's daemon, which would else write into a node's log."""
-    link = Path("/var/log/syslog")
-    if link.is_symlink() and link.readlink() == Path("cluster/syslog"):
-        link.unlink()
+    if LINK.is_symlink() and LINK.readlink() == OWN_LOG:
+        LINK.unlink()
+
+
+def restore_link() -> None:
+    """Show the node's log again once the daemon is removed. Its last file stays beside it."""
+    if LINK.is_symlink() or not (stamps.RECORDS / SOCKET).exists():
+        return
+    if not Catalog().load("syslog.service").paths:
+        with contextlib.suppress(FileNotFoundError):
+            LINK.rename(f"{LINK}.{time.time():.0f}")
+        LINK.symlink_to(OWN_LOG)
+        (stamps.RECORDS / SOCKET).unlink()
 
 
 def _send_new() -> None:
@@ -56,18 +70,23 @@ def _send_new() -> None:
         for line in journal.read_lines(read):
             if line.facility in _FACILITIES:
                 priority = 8 * _FACILITIES[line.facility] + line.level
-                sender.send(f"<{priority}>{line.time:%b %e %T} {line.source}: {line.text}".encode())
+                sender.send(f"<{priority}>{line.time:%b %e %T} {line.message}".encode())
             sent = dict(read)
         sent = read
     if sent != before:
         stamps.write_record(SOCKET, Cursor(tuple(sent.items())))
 
 
-async def run(unit: Standing, changes: Changes) -> None:
+async def run(unit: Standing, cluster: Cluster, changes: Changes) -> None:
     """Send each line once, until cancelled. After a crash, the last lines may come twice."""
     last_error = ""
     while True:
-        await changes.wait_for(lambda: unit.status.phase in UP)
+        await changes.wait_for(
+            lambda: (
+                unit.status.phase in UP
+                and plan.list_nodes(cluster.state, SOCKET)[:1] == [cluster.node]
+            )
+        )
         try:
             await in_userland(_send_new)
         except OSError as error:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import os
 import re
 import socket
 from collections.abc import Collection, Iterator
@@ -23,7 +24,7 @@ _LEVELS = ("emerg", "alert", "crit", "err", "warn", "notice", "info", "debug")
 # busybox's syslogd writes the first form of a time, and rsyslog the second.
 _LINE = re.compile(
     r"(?:(\w{3}) +(\d+) (\d\d:\d\d:\d\d)|(\d{4}-\S+)) (\S+) (?:(\w+)\.(\w+) )?"
-    r"(([^\s:\[]+)\S*): ?(.*)"
+    r"(?:(([^\s:\[]+)\S*): ?)?(.*)"
 )
 _SHELLS = {"sh", "bash", "env", "true", "kill", "python3", "perl"}
 
@@ -41,8 +42,13 @@ class Line(Value):
     facility: str = ""
     """Only busybox's syslogd names it."""
 
+    @property
+    def message(self) -> str:
+        """The source, if the line has one, and the text."""
+        return f"{self.source}: {self.text}" if self.source else self.text
+
     def __str__(self) -> str:
-        return f"{self.time:%b %d %H:%M:%S} {self.node} {self.source}: {self.text}"
+        return f"{self.time:%b %d %H:%M:%S} {self.node} {self.message}"
 
 
 def parse_level(name: str) -> int:
@@ -63,7 +69,7 @@ def parse_line(text: str, now: dt.datetime) -> Line | None:
     found = _LINE.fullmatch(text)
     if found is None:
         return None
-    month, day, clock, whole, node, facility, level, source, tag, said = found.groups()
+    month, day, clock, whole, node, facility, level, source, tag, said = found.groups("")
     try:
         if not whole:
             number = _MONTHS.index(month) + 1
@@ -79,7 +85,7 @@ def parse_line(text: str, now: dt.datetime) -> Line | None:
         tag,
         source,
         said,
-        facility or "",
+        facility,
     )
 
 
@@ -105,7 +111,7 @@ def read_lines(seen: dict[int, int], words: Collection[str] = ("",)) -> Iterator
     # A rotated file keeps its inode, and sorts after the present file.
     for path in sorted(Path("/cluster").glob("node*/var/log/cluster/syslog*"), reverse=True):
         with contextlib.suppress(OSError), path.open("rb") as file:
-            status = path.stat()
+            status = os.fstat(file.fileno())
             present.add(status.st_ino)
             start = seen.get(status.st_ino, 0)
             seen[status.st_ino] = file.seek(start if start <= status.st_size else 0)

@@ -104,6 +104,8 @@ class Status(Record):
     """How the main process has ended: its exit status, or a negative signal."""
     restarts: Natural = 0
     failures: Natural = 0
+    is_limited: bool = False
+    """Whether the start limit has refused the last start."""
     watchdog_s: float = 0.0
     pinged: float = 0.0
     """When the service was ready, or last sent WATCHDOG=1."""
@@ -202,12 +204,12 @@ def _begin(unit: Unit, status: Status, now: float) -> Status:
     if 0 < unit.number("StartLimitBurst", "5") <= len(starts):
         reason = "start request repeated too quickly; `systemctl reset-failed` allows another"
         status = replace(_fail(status, "start-limit-hit", reason), reason=reason)
-        return replace(
-            status, phase=Phase.FAILED, pending=False, ok=False, failures=status.failures + 1
-        )
+        if not status.is_limited:  # else two units could start each other by OnFailure= for ever
+            status = replace(status, is_limited=True, failures=status.failures + 1)
+        return replace(status, phase=Phase.FAILED, pending=False, ok=False)
     return replace(
         status, starts=(*starts, now)[-100:], result=SUCCESS, reason="", code=None, text="",
-        had_main=False, watchdog_s=unit.watchdog_s,
+        had_main=False, watchdog_s=unit.watchdog_s, is_limited=False,
     )  # fmt: skip
 
 
@@ -351,7 +353,7 @@ def on_not_executed(unit: Unit, status: Status, now: float, reason: str) -> Stat
     """The phase's program is missing, or may not be executed."""
     command = find_command(unit, status)
     assert command
-    if "-" not in command.flags:
+    if "-" not in command.flags and status.phase is not Phase.RELOAD:
         status = _fail(status, "exit-code", reason)
     return on_exited(unit, status, now, CANNOT_EXECUTE)
 

@@ -171,7 +171,7 @@ class Manager:
             group.create_task(runner.follow())
             group.create_task(triggers.follow_failures(runner, self._cluster, self._changes))
             if runner.name == forwarding.SOCKET:
-                group.create_task(forwarding.run(runner, self._changes))
+                group.create_task(forwarding.run(runner, self._cluster, self._changes))
             if runner.run.unit.kind in {"timer", "socket"}:
                 trigger = functools.partial(self._trigger, runner)
                 group.create_task(

@@ -27,6 +27,7 @@ from ssi.node.services.units import plan
 from ssi.node.services.units.catalog import Catalog, is_run
 from ssi.node.services.units.checks import find_fault
 from ssi.node.services.units.commands import Commands
+from ssi.node.services.units.forwarding import restore_link
 from ssi.node.services.units.unit import Unit
 from ssi.node.userland.inside import in_userland
 from ssi.node.userland.launcher import Program
@@ -102,10 +103,11 @@ async def give(
     if len({*state.services.links, *links}) > MAX_UNITS:
         raise SsiError(f"the cluster would have more than {MAX_UNITS} units")
     conflicting = list_conflicting({**state.services.links, **links}, links)
+    given_way = {*names} - links.keys() if verb is Verb.RESTART else set()
     verbs = dict.fromkeys(plan.list_followers(state, conflicting), Verb.STOP)
     verbs |= dict.fromkeys(links, Verb.START)
     if verb is not Verb.START:
-        verbs |= dict.fromkeys([*names, *followers], verb)
+        verbs |= dict.fromkeys({*names, *followers} - conflicting - given_way, verb)
     await cluster.commit(Give(verbs, links, state.init.level), timeout_s=COMMIT_S)
 
 
@@ -158,6 +160,7 @@ async def propose_enabled(cluster: Cluster, supervisor: Supervisor, *, strict: b
     services = cluster.state.services
     try:
         await generate(supervisor)
+        await in_userland(restore_link)
         enabled, links, gone = await in_userland(lambda: _scan(services.links))
     except OSError as error:
         raise SsiError(f"{error.filename}: {error.strerror}") from error

@@ -233,7 +233,10 @@ class Runner(Standing):
         try:
             process = await self._commands.start(key, unit, command, self.mark, variables, given)
         except (FileNotFoundError, PermissionError) as error:
-            self.apply(lifecycle.on_not_executed, str(error))
+            if "-" in command.flags:
+                self.log(f"ignored: {error}")
+            if self.status.action == status.action:
+                self.apply(lifecycle.on_not_executed, str(error))
             return
         if self.status.action != status.action:
             return

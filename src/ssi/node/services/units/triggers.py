@@ -29,7 +29,7 @@ CLOCK_S = 60.0
 """A timer notices within this time that the clock was set."""
 
 PAUSE_S = 1.0
-"""A socket starts a service that fails no more often than this."""
+"""A socket or OnFailure= starts a service that fails no more often than this."""
 
 
 async def _begin_timer(runner: Runner, view: View) -> tuple[Times, float]:
@@ -98,12 +98,13 @@ async def follow_failures(runner: Runner, cluster: Cluster, changes: Changes) ->
     while True:
         await changes.wait_for(lambda: runner.status.failures > runner.run.handled)
         failures = runner.status.failures
-        for name in runner.run.unit.names("OnFailure"):
+        for name in sorted({*runner.run.unit.names("OnFailure")} - {runner.name}):
             try:
                 await give(cluster, Verb.START, [name], is_manual=False)
             except (OSError, SsiError) as error:
                 runner.log(f"OnFailure={name}: {error}")
         runner.update(handled=failures)
+        await asyncio.sleep(PAUSE_S)
 
 
 async def _wait_client(fds: Sequence[int]) -> int:

@@ -136,3 +136,12 @@ def test_any_order_of_events(kind: str, restart: str, events: list[str]) -> None
     assert not life.status.pending, "every order is answered"
     life.order(Verb.STOP)
     assert life.settle() in DOWN
+
+
+def test_the_start_limit_ends_a_cycle_of_failures() -> None:
+    life = Life("ExecStart=main")
+    for _ in range(9):
+        life.order(Verb.START)
+        while life.settle() is Phase.RUNNING:
+            life.end_main(1)
+    assert life.status.failures == 6
