@@ -137,11 +137,13 @@ class Warden:
             await asyncio.sleep(REPORT_S)
 
     def _check_version(self) -> None:
-        """Raise SsiError if this joiner has another version than a member that is not leaving."""
+        """Leave if this joiner has another version than a member that is not leaving."""
         for node in self._council.list_other_versions():
             if self._council.others[node].phase == "ready":
-                self._report(phase="left")  # the members need not fence this machine
-                raise SsiError(OTHER_VERSION % node)
+                logger.error(OTHER_VERSION, node)
+                self.going = "poweroff"
+                self._report(phase="left")  # `run` repeats this report, which may be lost
+                return
 
     def _announce_deaths(self) -> None:
         for node, death in self._council.own.deaths.items() if self._ring else ():
