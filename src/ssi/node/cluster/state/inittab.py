@@ -36,7 +36,7 @@ CONSOLE = (
 )
 """The entry for a root without inittab.ssi: a login on each console."""
 
-SHIPPED = ("ssh", "dbus")
+SHIPPED = ("ssh", "sshd", "dbus")
 """The services that the file of a new root names, whether they are installed or not."""
 
 
