@@ -14,7 +14,6 @@ from ssi.common.nodes import MAX_NODE
 from ssi.common.sizes import parse_number
 from ssi.common.textfile import decode_text
 from ssi.common.wire import Value
-from ssi.host.build.digest import sum_file
 from ssi.host.config import parse_data, parse_root_size, parse_setting
 from ssi.host.net.published import parse_published
 from ssi.host.volume import parse_volume
@@ -63,7 +62,10 @@ def _read_limited(path: Path) -> str:
 
 def _describe_input(path: Path) -> bytes | str:
     """A small file stands for itself, as in the digests that kept clusters have recorded."""
-    return path.read_bytes() if path.stat().st_size <= SMALL_INPUT else sum_file(path)
+    if path.stat().st_size <= SMALL_INPUT:
+        return path.read_bytes()
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def _parse(file: Path) -> Project:
