@@ -233,6 +233,7 @@ def test_a_plain_cluster_grows_onto_a_host_whose_agent_ends_with_the_supervisor(
         (hosts[1].home / ".ssh/rc").write_text("echo Welcome")
         assert "of images to b" in ssi.try_(*adding, "b").err
         assert "node2 is up on b" in ssi.try_(*adding, "localhost").err
+        assert cluster.run(2, "stat", "-c%d", "/") == cluster.run(1, "stat", "-c%d", "/")
         assert "serve the root" in ssi.try_("stop", str(cluster.number), "1").err
         ssi("stop", str(cluster.number), "2")
         assert ssi.try_(*adding[:-1]).err == "node2 is up\n"

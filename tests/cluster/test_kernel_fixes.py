@@ -22,12 +22,13 @@ CASES = PATCHES / "upstream"
 ALONE = (
     "uml-read-last-page", "uml-thread-area-eio", "uml-relay-breakpoint", "uml-alternate-stack",
     "uml-line-throttle", "uml-map-count", "uml-fork-refused", "uml-user-time", "uml-no-call",
-    "uml-clear-flags", "fifo-nowait",
+    "uml-clear-flags", "uml-disk-short-read", "fifo-nowait",
 )  # fmt: skip
 ON_GFS2 = (
     "gfs2-read-directory",
     "gfs2-fsync-flush",
     "gfs2-flock-signals",
+    "gfs2-statfs-slow",
     "dlm-plock-restart",
     "dlm-plock-first",
 )
@@ -55,6 +56,8 @@ def booted(kernel: Path, init: bytes, directory: Path) -> Iterator[subprocess.Po
     with (directory / "initrd").open("wb") as file:
         cpio.write_archive([cpio.make_file("init", lambda: init, executable=True)], file)
     words = ["initrd=initrd", f"uml_dir={directory}", "con=null", "con0=fd:0,fd:1", "seccomp=on"]
+    (directory / "disk").write_text("abc")
+    words.append("ubda=disk")
     # uml-fork-refused needs the limit.
     with subprocess.Popen(
         [*APART, "prlimit", "--nproc=64", kernel, *words, "quiet"], cwd=directory,

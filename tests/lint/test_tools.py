@@ -61,7 +61,7 @@ def test_codespell_finds_nothing() -> None:
         name for name in ("docs", "image", "native", "README.md") if (TOP / name).exists()
     ]
     # These are names of programs and of their commands, and some of the kernel's.
-    names = "chage,filp,iif,iput,passt,pasta,reenable,sems"
+    names = "chage,filp,iif,iput,nd,passt,pasta,reenable,sems"
     check_tool("codespell", "--ignore-words-list", names, "--skip=xterm", *PYTHON, *directories)
 
 

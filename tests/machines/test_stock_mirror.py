@@ -27,7 +27,7 @@ def test_missing_features_are_named_and_refused(machines):
     alpha = machines[0]
     features = json.loads(alpha.run("cluster features --json"))
     present = [one["feature"] for one in features if one["present"] == "yes"]
-    assert present == ["gfs2", "dlm", "login", "bash", "python3", "hooks"]
+    assert present == ["gfs2", "dlm", "device", "login", "bash", "python3", "hooks"]
     assert "lacks the feature fifos" in alpha.run("ssi logs 2")
     assert "not implemented" in alpha.try_run("ipcmk -Q").err
     assert "reverting to polling" in alpha.try_run("timeout 5 tail -f /proc/1/root/init").err

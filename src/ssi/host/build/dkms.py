@@ -46,7 +46,8 @@ SCRIPTS = {
 
 
 def _list_fixes() -> list[Path]:
-    wanted = "/upstream/(gfs2|dlm)-|/gfs2-(shm-device|sync-unlink|pinned-pages)"
+    own = "shm-device|sync-unlink|pinned-pages|decide-under-lock|one-device"
+    wanted = f"/upstream/(gfs2|dlm)-|/gfs2-({own})"
     fixes = [one for one in read_patches() if re.search(wanted, str(one))]
     return [*fixes, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]
 

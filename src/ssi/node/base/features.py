@@ -60,7 +60,7 @@ def _is_taken(fd: int, key: str, value: str) -> bool:
 def _list_functions() -> frozenset[str]:
     """Return the patches' functions; the read takes too long for ssid's loop."""
     text = Path("/proc/kallsyms").read_text()
-    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_shm_)\w+)", text))
+    return frozenset(re.findall(r" ((?:cuse_|file_hold_|gfs2_|prctl_)\w+)", text))
 
 
 def _function(name: str) -> Callable[[], bool]:
@@ -88,12 +88,22 @@ FIFOS = Feature(
 LOCALHOST = Feature(
     "localhost", Path("/dev/localhost").exists, "127.0.0.1 and /run lead only to the node's servers"
 )
+ONE_DEVICE = Feature("device", _option("gfs2", "st_dev", "0"), "the root's st_dev differs by node")
+RUN = Feature(
+    "run", Path("/sys/module/kernel/parameters/run_inode").exists, "the node has a /run of its own"
+)
+PIPES = Feature("pipes", _function("cuse_pipe_getattr"), "another node's pipe looks like a device")
+SUBSTITUTES = Feature(
+    "substitutes", _function("prctl_substitute"),
+    "a command from another node may get another parent and session",
+)  # fmt: skip
 
 ALL = (
     # The newest of the patches of gfs2 stands for all: an older package lacks some.
-    Feature("gfs2", _function("gfs2_shm_device"), "O_APPEND, fsync and MariaDB lose data"),
+    Feature("gfs2", _function("gfs2_refresh"), "O_APPEND, fsync and MariaDB lose data"),
     Feature("dlm", _is_fixed("dlm"), "a lock request at a node's death may hang"),
-    MOUNTS, IPC, FUTEXES, NOTICES,
+    Feature("dentries", _function("gfs2_locate"), "`..` and getcwd miss another node's rename"),
+    ONE_DEVICE, RUN, PIPES, SUBSTITUTES, MOUNTS, IPC, FUTEXES, NOTICES,
     Feature("queues", _function("cuse_mq_open"), "mq_open fails with ENOSYS"),
     FIFOS,
     Feature("sockets", _function("cuse_socket_find"), "another node's Unix socket refuses"),
@@ -102,6 +112,7 @@ ALL = (
     Feature("programs", _function("cuse_exec_elsewhere"), "no ETXTBSY for another node's program"),
     Feature("positions", _function("file_hold_pos"), "inherited files are streams on another node"),
     Feature("waits", Path("/proc/self/wait_left_ns").exists, "a move restarts a sleep"),
+    Feature("transfers", Path("/proc/self/resume").exists, "a move cuts a blocked write short"),
     Feature("where", Path("/proc/self/where").exists, "a local process has no /proc/PID/goto"),
     Feature(
         "ghosts", lambda: bool(read_total(os.getpid())),

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ssi.common.errors import SsiError
 from ssi.common.tools import BIN
+from ssi.node.base import features
 from ssi.node.base.libc import LIBC
 from ssi.node.base.smallfiles import closing_fd
 from ssi.node.base.waiting import wait_until
@@ -25,6 +26,8 @@ DATA = Path("/data")
 """In the userland: where a virtual node mounts its own data disk."""
 
 GFS2 = Path("/sys/fs/gfs2")
+DEVICE = os.makedev(98, 0)
+"""The root's st_dev on all nodes: that of a virtual node's first disk."""
 
 MS_RDONLY, MS_REMOUNT, MS_NOATIME = 1, 32, 1024
 
@@ -44,9 +47,9 @@ TIDY = """\
 cd "/cluster/node$1" || exit
 chgrp utmp run/utmp && chmod 664 run/utmp
 rm -rf .old.* .new && mkdir .new && cp -ax /dev/. .new && rm -rf dev && mv .new dev
-# What processes of the cluster's former lives have shared.
-for old in /cluster/shm.* /cluster/sysv.* /cluster/lock.* /cluster/systemd.*; do
-    case $old in *".$2") ;; *) rm -rf "$old" ;; esac
+# What processes of the cluster's former lives have shared. Other nodes remove it too.
+for old in /cluster/shm.* /cluster/sysv.* /cluster/lock.* /cluster/systemd.* /cluster/run.*; do
+    case $old in *".$2") ;; *) rm -rf "$old" || : ;; esac
 done
 """
 
@@ -116,9 +119,10 @@ class NoJournal(SsiError):
 def _mount(device: str) -> None:
     # mount(2) itself, as no command tells EUSERS from other failures.
     number = errno.EINTR
+    options = f"acl,st_dev={DEVICE}" if features.ONE_DEVICE else "acl"
     # A signal to ssid interrupts the wait for other nodes' locks.
     while number == errno.EINTR:
-        number = call_mount(device, SYSROOT, "gfs2", MS_NOATIME, "acl")
+        number = call_mount(device, SYSROOT, "gfs2", MS_NOATIME, options)
     if not number:
         return
     kind = NoJournal if number == errno.EUSERS else SsiError

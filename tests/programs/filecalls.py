@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""Makes the file calls that its input names, one JSON list a line, and prints each result.
+
+A result has nothing that may differ between two runs, such as an inode's number or the time.
+"""
+
+import collections
+import ctypes
+import errno
+import fcntl
+import json
+import mmap
+import os
+import signal
+import stat
+import struct
+import sys
+import termios
+import time
+import zlib
+
+LIBC = ctypes.CDLL(None, use_errno=True)
+ROOT, LINKS = os.open("/", os.O_RDONLY), os.open("/proc/self/fd", os.O_RDONLY)
+AT_FDCWD, GETFLAGS, SETFLAGS = -100, 0x80086601, 0x40086602
+FLOCK = struct.Struct("hhqqi4x")
+FILES = "/a/f", "/a/b/f", "/c/f", "/f"
+DIRECTORIES = "/a", "/a/b", "/c"
+FDS = 10, 11, 12, 13
+
+
+def checked(result):
+    if result < 0:
+        raise OSError(ctypes.get_errno(), "")
+
+
+def aligned(size, byte=0):
+    memory = mmap.mmap(-1, size)
+    memory.write(bytes([byte]) * size)
+    return memory
+
+
+def put(name, data=b"x"):
+    with open(name, "wb") as file:
+        file.write(data)
+
+
+def enter(top):
+    os.closerange(FDS[0], FDS[-1] + 1)
+    os.fchdir(ROOT)
+    os.chroot(".")
+    os.makedirs(top, exist_ok=True)
+    os.chroot(top)
+    os.chdir("/")
+
+
+def populate():
+    for name in DIRECTORIES:
+        os.mkdir(name)
+    for name in FILES:
+        put(name, name.encode() * 2000)
+    for name in (*DIRECTORIES, *FILES):
+        os.utime(name, (5000, 5000))
+
+
+def settle():
+    """Have the whole tree in the cache, and some of it open."""
+    os.chdir("/a/b")
+    modes = os.O_RDWR, os.O_RDWR | os.O_APPEND, os.O_RDONLY, os.O_RDONLY
+    for fd, name, mode in zip(FDS, ("f", "/f", "/a", "/c"), modes, strict=True):
+        open_as(fd, name, mode)
+    return list_tree()
+
+
+def open_as(fd, name, flags):
+    opened = os.open(name, flags, 0o666)
+    os.dup2(opened, fd)
+    os.close(opened)
+
+
+def describe(file):
+    one = os.stat(file) if isinstance(file, int) else os.lstat(file)
+    times = [int(at) if at < 10**6 else "now" for at in (one.st_atime, one.st_mtime)]
+    owner = one.st_uid, one.st_gid
+    return stat.filemode(one.st_mode), owner, one.st_nlink, one.st_size, one.st_rdev, times
+
+
+def list_tree():
+    """Describe all files, and take the flags off that would keep them."""
+    found = {}
+    for top, _, files in os.walk("/"):
+        for name in (top, *(os.path.join(top, file) for file in files)):
+            found[name] = [describe(name)]
+            if found[name][0][0][0] in "-d":
+                fd = os.open(name, os.O_RDONLY)
+                found[name] += [attempt(read, fd), get_flags(fd), os.listxattr(fd)]
+                if get_flags(fd):
+                    set_flags(fd, 0)
+                os.close(fd)
+    return found
+
+
+def read(fd):
+    memory = aligned(1 << 16)
+    return os.preadv(fd, [memory], 0), zlib.crc32(memory)
+
+
+def get_flags(fd):
+    return struct.unpack("l", fcntl.ioctl(fd, GETFLAGS, bytes(8)))[0]
+
+
+def set_flags(fd, flags):
+    fcntl.ioctl(fd, SETFLAGS, struct.pack("l", flags))
+
+
+def lock(fd, command, kind, whence):
+    return FLOCK.unpack(fcntl.fcntl(fd, command, FLOCK.pack(kind, whence, 0, 10, 0)))[:4]
+
+
+def store(fd):
+    with mmap.mmap(fd, 1) as memory:
+        memory[0] ^= 1
+
+
+def name_directory(fd):
+    name = os.readlink(str(fd), dir_fd=LINKS)
+    return stat.S_ISDIR(os.fstat(fd).st_mode) and (name.endswith(" (deleted)") or name)
+
+
+def replace(own):
+    put(own)
+    os.rename(own, "f")
+
+
+def shuttle(there, back):
+    os.rename(there, back)
+    os.rename(back, there)
+
+
+def interrupt():
+    signal.signal(signal.SIGALRM, lambda *_: None)
+    signal.setitimer(signal.ITIMER_REAL, 0.002, 0.002)
+
+
+def repeat(seconds, name, *args):
+    found, end = collections.Counter(), time.monotonic() + seconds
+    while time.monotonic() < end:
+        found[str(attempt(CALLS[name], *args))] += 1
+    return found
+
+
+def count_records(name, size):
+    with open(name, "rb") as file:
+        return sum(one == one[:1] * size for one in iter(lambda: file.read(size), b""))
+
+
+PLAIN = "chdir chmod chown getcwd link lseek mkdir readlink rmdir symlink truncate unlink"
+OWN = (
+    enter, populate, settle, open_as, describe, list_tree, read, get_flags, set_flags, lock, store,
+    name_directory, replace, shuttle, interrupt, repeat, count_records,
+)  # fmt: skip
+CALLS = {
+    **{name: getattr(os, name) for name in PLAIN.split()},
+    **{one.__name__: one for one in OWN},
+    "is_removed": lambda: not os.stat(".").st_nlink,
+    "rename": lambda old, new, flags: checked(
+        LIBC.renameat2(AT_FDCWD, old.encode(), AT_FDCWD, new.encode(), flags)
+    ),
+    "mknod": lambda name: os.mknod(name, stat.S_IFCHR | 0o666, os.makedev(1, 3)),
+    "listdir": lambda file: sorted(os.listdir(file)),
+    "utime": lambda file, at: os.utime(file, at and (at, at)),
+    "setxattr": lambda file: os.setxattr(file, "user.a", b"b"),
+    "removexattr": lambda file: os.removexattr(file, "user.a"),
+    "write": lambda fd, size, byte: os.write(fd, aligned(size, byte)),
+    "fallocate": lambda fd, mode, size: checked(LIBC.fallocate(fd, mode, 0, size)),
+    "copy": lambda fd, to: os.copy_file_range(fd, to, 30000, 0, 0),
+    "sendfile": lambda fd, to: os.sendfile(to, fd, 0, 30000),
+    "unread": lambda fd: fcntl.ioctl(fd, termios.FIONREAD, bytes(4)).hex(),
+    "setfl": lambda fd, flags: fcntl.fcntl(fd, fcntl.F_SETFL, flags),
+    "flock": lambda fd, how: fcntl.flock(fd, how | fcntl.LOCK_NB),
+}
+
+
+def attempt(call, *args):
+    try:
+        return call(*args)
+    except OSError as error:
+        return errno.errorcode[error.errno]
+    except ValueError as error:
+        return str(error)
+
+
+os.umask(0)
+for line in sys.stdin:
+    user, called, *arguments = json.loads(line)
+    os.seteuid(user)
+    print(json.dumps(attempt(CALLS[called], *arguments)), flush=True)
+    os.seteuid(0)
