@@ -199,6 +199,17 @@ def test_a_volume_shows_each_edit_at_once(cluster, source):
     assert a.run("onnode", 2, "./hostname", cwd="/src").stdout == "node2\n"
 
 
+def test_a_user_owns_what_the_user_makes_in_a_volume(cluster, source):
+    a, b, _ = cluster.nodes
+    nobody = "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "sh", "-ec"
+    a.run("sh", "-c", "mkdir -m 777 /src/open; touch /src/open/roots")
+    a.run(*nobody, "mkdir d; umask 777; echo a >d/f; ! echo b >roots", cwd="/src/open")
+    b.run(*nobody, "chmod 600 d/f; echo b >>d/f", cwd="/src/open")
+    assert (source / "open/d/f").read_text() == "a\nb\n"
+    b.run("chown", "5:6", "/src/open/d/f")
+    assert a.run("stat", "-c%u:%g", "/src/open/d/f").stdout == "5:6\n"
+
+
 def test_a_volume_is_confined(cluster, source):
     a = cluster.node(1)
     (outside := source.with_name("outside")).write_text("private")

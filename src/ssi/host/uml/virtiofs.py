@@ -30,6 +30,7 @@ def _list_options(volume: Volume, number: int) -> list[str]:
         f"--shared-dir={volume.source}", f"--tag=host{number}", f"--sandbox={_choose_sandbox()}",
         # With any cache, a node would miss changes of the host and of the other nodes.
         "--cache=never", "--inode-file-handles=never", "--no-announce-submounts",
+        "--xattr",  # for the owners: uml-virtiofs-owners.patch
         "--log-level=error", *["--readonly"] * volume.read_only,
     ]  # fmt: skip
     for kind, own in ("uid", os.getuid()), ("gid", os.getgid()):
