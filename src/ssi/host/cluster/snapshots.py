@@ -102,7 +102,8 @@ def _copy_running(place: ClusterPlace, target: Path) -> float:
         status = ask(place, Status())
         manner = Manner(ramdisk=True, input=False, timeout_s=SYNC_S)
         for row in () if status["paused"] else status["nodes"]:
-            run_command(place, row["node"], ["sync"], manner)
+            if failed := run_command(place, row["node"], ["sync"], manner):
+                raise SsiError(f"node{row['node']}: sync has ended with status {failed}")
         began = time.monotonic()
         steer(Pause(paused=True))
         _copy_disks(place.state, target)

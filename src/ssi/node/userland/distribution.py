@@ -3,13 +3,15 @@
 
 from __future__ import annotations
 
-import contextlib
+import logging
 import os
 import shlex
 import shutil
 from pathlib import Path
 
 from ssi.common.tools import IMAGE_VARIABLES, PATH, TOOLS
+
+logger = logging.getLogger(__name__)
 
 _PROGRAMS = {
     "login": "the root has no login: ssi's own knows no PAM",
@@ -35,7 +37,11 @@ def list_features() -> list[tuple[str, bool, str]]:
 def read_variables() -> dict[str, str]:
     """Return the root's shell, and the variables of the image from which the root was made."""
     found = {"SHELL": "/bin/bash" if os.access("/bin/bash", os.X_OK) else "/bin/sh"}
-    with contextlib.suppress(OSError, ValueError):
+    try:
         words = shlex.split(os.fsdecode(Path(IMAGE_VARIABLES).read_bytes()), comments=True)
         found |= dict(word.split("=", 1) for word in words if "=" in word)
+    except FileNotFoundError:
+        pass
+    except (OSError, ValueError) as error:
+        logger.warning("commands lack the variables of %s: %s", IMAGE_VARIABLES, error)
     return found

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 from pathlib import Path
 from typing import Any
@@ -55,9 +56,13 @@ class TestBed:
             self._tasks.spawn(self._change(NodeFaults()))
 
     async def _inject(self, order: Inject) -> None:
+        before = self._faults
         try:
             await self._change(order.faults)
         except (OSError, SsiError) as error:
+            # The host takes a failed order for not carried out at all.
+            with contextlib.suppress(OSError, SsiError):
+                await self._change(before)
             self._host.send(Reply(order.serial, str(error), failed=True))
         else:
             self._host.send(Reply(order.serial))
