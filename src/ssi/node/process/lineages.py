@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import logging
 import signal
 from collections.abc import Callable, Mapping, Sequence
@@ -23,6 +24,7 @@ from ssi.node.base.waiting import by_own_thread, wait_until
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.once import Once, make_token
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.process.location import Locator
@@ -64,6 +66,7 @@ class SignalLineage(Request[Sequence[Pid]], kind="lineage-signal"):
     number: Annotated[int, range(signal.NSIG)]
     visitors: Sequence[Pid] = ()
     """If given, the signal goes to these processes instead."""
+    once: str = dataclasses.field(default_factory=make_token)
 
 
 def _is_led(pid: int, leader: int) -> bool:
@@ -96,6 +99,7 @@ class Lineages:
         self._cluster = cluster
         self._rpc = rpc
         self._locator = locator
+        self._once = Once()
         ics.serve(
             FindLineage.answered_by(self._answer_find),
             SignalLineage.answered_by(self._answer_signal),
@@ -185,7 +189,8 @@ class Lineages:
         meant = request.visitors or [
             pid for pid in pids if request.number in _DIRECT or origin_of(pid) == self._cluster.node
         ]
-        for pid in pids.intersection(meant) if request.number else ():
+        is_due = request.number and self._once.is_first(request.once)
+        for pid in pids.intersection(meant) if is_due else ():
             kill(pid, request.number)
             if request.number != signal.SIGSTOP:
                 kill(pid, signal.SIGCONT)  # a stopped process could not react

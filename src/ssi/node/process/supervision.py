@@ -38,6 +38,7 @@ from ssi.node.base.waiting import by_own_thread, wait_at_most, wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.once import Once, make_token
 from ssi.node.cluster.rpc import FOREVER_S, Rpc
 from ssi.node.process.lineages import Choice, Lineages
 from ssi.node.process.location import Locator
@@ -87,6 +88,7 @@ class SignalMain(Request[None], kind="main-signal"):
     process: Process
     number: Annotated[int, range(signal.NSIG)]
     group: bool
+    once: str = dataclasses.field(default_factory=make_token)
 
 
 def _find_main(pids: Collection[int], skipped: Collection[int], wanted: int) -> int:
@@ -131,6 +133,7 @@ class Supervisor:
         self.lineages = Lineages(cluster, rpc, locator, ics)
         self._cluster = cluster
         self._locator = locator
+        self._once = Once()
         ics.serve(
             FindMain.answered_by(self._answer_find), WaitMain.answered_by(self._answer_wait),
             SignalMain.answered_by(self._answer_signal),
@@ -240,7 +243,8 @@ class Supervisor:
                 send(pid, number)
 
     async def _answer_signal(self, request: SignalMain, _: Call) -> None:
-        await self.signal(request.process, request.number, group=request.group)
+        if self._once.is_first(request.once):
+            await self.signal(request.process, request.number, group=request.group)
 
     async def sync(self) -> None:
         """Write this node's changes to the disk, before another node learns that a job has run."""

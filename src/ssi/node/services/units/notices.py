@@ -20,6 +20,7 @@ from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread, wait_readable
 from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.once import Once, make_token
 from ssi.node.process.supervision import Process, Supervisor
 
 NOTIFY_SOCKET = "/run/ssi/notify"
@@ -38,6 +39,7 @@ class Notice(Request[None], kind="unit-notice"):
     lineage: Natural = 0
     heir: Process = Process()
     heir_lineage: Natural = 0
+    once: str = dataclasses.field(default_factory=make_token)
 
 
 class SendNotices(Request[None], kind="unit-notices"):
@@ -76,6 +78,7 @@ class Notices:
         self._line: socket.socket | None = None
         self._in_order = asyncio.Lock()
         self._closing = Tasks()
+        self._once = Once()
         ics.serve(
             Notice.answered_by(self._answer_notice), SendNotices.answered_by(self._answer_send)
         )
@@ -113,7 +116,8 @@ class Notices:
                 await (self._take(notice) if is_local else self._rpc.tell(node, notice))
 
     async def _answer_notice(self, notice: Notice, _: Call) -> None:
-        await self._take(notice)
+        if self._once.is_first(notice.once):
+            await asyncio.shield(self._take(notice))
 
     async def _answer_send(self, _request: SendNotices, _: Call) -> None:
         await asyncio.shield(self._deliver())

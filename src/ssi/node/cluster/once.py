@@ -1,0 +1,28 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A request that is repeated after a broken connection is carried out once."""
+
+from __future__ import annotations
+
+import collections
+import secrets
+
+REMEMBERED = 1000
+
+
+def make_token() -> str:
+    """Return a name for a new request."""
+    return secrets.token_hex(8)
+
+
+class Once:
+    """The names of the last requests."""
+
+    def __init__(self) -> None:
+        self._seen: collections.deque[str] = collections.deque(maxlen=REMEMBERED)
+
+    def is_first(self, token: str) -> bool:
+        """Note a request; return whether it is new."""
+        if token in self._seen:
+            return False
+        self._seen.append(token)
+        return True
