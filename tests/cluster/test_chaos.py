@@ -37,7 +37,7 @@ echo "${0##*/} $1 $SSI_EVENT $SSI_NODE $(date +%s.%N)" >>/var/tmp/events
 
 COUNT = """\
 import os, subprocess
-while not os.path.exists("/run/enough"):
+while not os.path.exists("/run/node/enough"):
     done = subprocess.run(["clreg", "add", "chaos", "1"], capture_output=True, text=True)
     print("acknowledged" if done.returncode == 0 else "unknown", flush=True)
 """
@@ -154,7 +154,7 @@ def torment(chaos: Chaos, kills: int) -> None:
 def check_counter(chaos: Chaos) -> None:
     """Check that the counter has all acknowledged increments; it may have unacknowledged ones."""
     for node in NODES:
-        chaos.cluster.run(node, "touch", "/run/enough")
+        chaos.cluster.run(node, "touch", "/run/node/enough")
         chaos.collect(node)
     value = int(chaos.cluster.run(1, "clreg", "get", "chaos"))
     sure = chaos.counted["acknowledged"]

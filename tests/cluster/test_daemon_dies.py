@@ -22,7 +22,7 @@ WORK = """\
 import fcntl, os, subprocess, sys
 node, number = sys.argv[1], 0
 with open("/var/tmp/lines", "a") as file:
-    while not os.path.exists("/run/enough"):
+    while not os.path.exists("/run/node/enough"):
         number += 1
         fcntl.flock(file, fcntl.LOCK_EX)
         file.write(f"{node} {number}\\n")
@@ -83,7 +83,7 @@ def test_a_killed_daemon_harms_nothing(trio: Cluster, kills: int) -> None:
     said: Counter[str] = Counter()
     lines = {}
     for node in nodes:
-        trio.run(node, "touch", "/run/enough")
+        trio.run(node, "touch", "/run/node/enough")
         works = "SSI_PROC=local pgrep -f '^python3 -c import fcntl'"
         trio.run(node, "sh", "-c", f"while {works}; do sleep 0.1; done")
         *words, last = trio.run(node, "cat", f"/var/tmp/work-{node}").splitlines()

@@ -174,7 +174,7 @@ def test_what_keeps_a_process(trio: Cluster, sleeper: str) -> None:
     )
     pid = trio.run(2, "sh", "-c", script).strip()
     said = "the process is in a network namespace of its own\n"
-    said += "descriptor 3 is this node's own: /run/utmp\n"
+    said += "descriptor 3 is this node's own: /run/node/utmp\n"
     for node in (1, 2):
         path = f"/proc/{pid}/cantmove"
         wait_until(lambda: trio.try_run(node, "cat", path).out == said, f"node{node} says why")  # noqa: B023

@@ -135,7 +135,7 @@ def test_sockets_in_run(trio: Cluster) -> None:
         with running(trio, 3, "serve tcp /run/one.sock"):
             assert ask(trio, 2, "tcp /run/one.sock") == "node3 unix 1", "node2's file is stale"
     finally:
-        trio.run(1, "sh", "-c", "rm -f /cluster/node*/run/one.sock /cluster/node*/run/t[wh][or]*")
+        trio.run(1, "sh", "-c", "rm -f /run/one.sock /run/two /run/three")
 
 
 @pytest.mark.parametrize("where", ["tcp 127.0.0.1", "udp ::1", *slowly("tcp ::1", "udp 127.0.0.1")])

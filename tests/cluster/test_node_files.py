@@ -25,13 +25,13 @@ def test_names(trio: Cluster) -> None:
 
 
 def test_what_is_run_here_is_seen_there(trio: Cluster) -> None:
-    trio.run(1, "sh", "-c", "echo 1 >/run/mine")
-    assert trio.try_run(2, "cat", "/run/mine").status == 1
+    trio.run(1, "sh", "-c", "echo 1 >/run/node/mine")
+    assert trio.try_run(2, "cat", "/run/node/mine").status == 1
     assert trio.run(2, "cat", "/cluster/node1/run/mine") == "1\n"
     assert trio.run(1, "stat", "-Lc", "%a %U", "/run", "/run/lock").split() == [
         "755", "root", "1777", "root",
     ]  # fmt: skip
-    assert trio.run(1, "stat", "-c", "%a %G", "/run/utmp").split() == ["664", "utmp"]
+    assert trio.run(1, "stat", "-Lc", "%a %G", "/run/utmp").split() == ["664", "utmp"]
 
 
 RUN = """
@@ -67,7 +67,7 @@ def test_run_is_fit_for_what_programs_do_there(trio: Cluster, directory: str) ->
 
 
 def test_a_socket_of_another_node_is_refused(trio: Cluster) -> None:
-    trio.python(1, "import socket; socket.socket(socket.AF_UNIX).bind('/run/other')")
+    trio.python(1, "import socket; socket.socket(socket.AF_UNIX).bind('/run/node/other')")
     tried = trio.python(2, """
 import socket
 try:
@@ -76,7 +76,7 @@ except OSError as error:
     print(error.strerror)
 """)  # fmt: skip
     assert tried == "Connection refused\n"
-    trio.run(1, "rm", "/run/other")
+    trio.run(1, "rm", "/run/node/other")
 
 
 def wait_for_line(cluster: Cluster, node: int, path: str, text: str) -> None:
@@ -170,12 +170,17 @@ def test_everything_else_is_one(trio: Cluster) -> None:
 
 
 def test_a_node_begins_with_an_empty_run(trio: Cluster) -> None:
-    trio.run(3, "sh", "-c", "mkdir -p /run/a/b; echo 1 >/run/a/b/c; touch /run/.d; sync -f /run")
-    before = trio.run(3, "ls", "-A", "/run").split()
+    trio.run(
+        3,
+        "sh",
+        "-c",
+        "mkdir -p /run/node/a/b; echo 1 >/run/node/a/b/c; touch /run/node/.d; sync -f /run",
+    )
+    before = trio.run(3, "ls", "-A", "/run/node").split()
     trio.crash(3)
     assert trio.run(1, "cat", "/cluster/node3/run/a/b/c") == "1\n"
     trio.boot(3)
-    assert set(trio.run(3, "ls", "-A", "/run").split()) <= set(before) - {"a", ".d"}
+    assert set(trio.run(3, "ls", "-A", "/run/node").split()) <= set(before) - {"a", ".d"}
 
     def tidied() -> bool:
         return trio.run(1, "ls", "-A", "/cluster/node3").split() == ["dev", "etc", "run", "var"]

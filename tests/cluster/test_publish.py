@@ -32,10 +32,10 @@ def test_a_published_port_leads_to_its_node(ssi: Ssi) -> None:
     options = [word for n, port in ports.items() for word in ("-p", f"{port}:8000@{n}")]
     with started(ssi, 2, *options) as cluster:
         for node, port in ports.items():
-            cluster.run(node, "sh", "-c", "mkdir /run/www; hostname >/run/www/name")
+            cluster.run(node, "sh", "-c", "mkdir /run/node/www; hostname >/run/node/www/name")
             server = cluster.start_python(node, """
 import functools, http.server
-serve = functools.partial(http.server.SimpleHTTPRequestHandler, directory="/run/www")
+serve = functools.partial(http.server.SimpleHTTPRequestHandler, directory="/run/node/www")
 with http.server.HTTPServer(("", 8000), serve) as server:
     print("listening", flush=True)
     server.handle_request()

@@ -41,8 +41,8 @@ def test_what_one_writes_all_read(trio: Cluster) -> None:
 
 
 def test_what_differs_by_node_does(trio: Cluster) -> None:
-    trio.run(1, "sh", "-c", "echo 1 >/run/mine")
-    assert trio.try_run(2, "cat", "/run/mine").status == 1
+    trio.run(1, "sh", "-c", "echo 1 >/run/node/mine")
+    assert trio.try_run(2, "cat", "/run/node/mine").status == 1
     assert trio.run(2, "cat", "/cluster/node1/run/mine") == "1\n"
     kinds = trio.run(2, "stat", "-f", "-c", "%T", "/", "/proc", "/sys", "/run").split()
     assert kinds == ["gfs/gfs2", "proc", "sysfs", "gfs/gfs2"]

@@ -9,7 +9,7 @@ END = SHARED / "end"
 """Ends the waiting processes that a failed operation has left."""
 ADDRESS, PORT = "192.168.50.200", 7000
 
-LOG = Path("/run/soak/log")
+LOG = Path("/run/node/soak/log")
 """In the node's own memory: logging works while the root stands still, and pins the workers."""
-STOP = Path("/run/soak/stop")
-STOPPED = Path("/run/soak/stopped")
+STOP = Path("/run/node/soak/stop")
+STOPPED = Path("/run/node/soak/stopped")

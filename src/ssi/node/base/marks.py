@@ -18,6 +18,7 @@ MAX_LINEAGE = (1 << 36) - 1
 
 # The bits of the limit, which counts microseconds: at least 73,000 years.
 _MARKED, _FLOATS, _SERVICE, _SESSIONS = 1 << 61, 1 << 60, 1 << 59, 1 << 51
+_OWN_RUN = 1 << 50
 _NODE_AT, _NODE_MASK = 52, 0x7F
 
 KEPT_ALIVE = "keepalive runs the process here (`spawndaemon -U` registers a movable program)"
@@ -42,11 +43,13 @@ class Mark(Value):
     """Whether only `main` counts: the other processes are users' sessions and jobs."""
     main: int = 0
     """The PID of the daemon itself."""
+    own_run: bool = False
+    """Whether the lineage makes its files of /run in /run/node (run-per-node.patch)."""
 
     @property
     def limit(self) -> int:
         """The value of RLIMIT_RTTIME."""
-        flags = _MARKED | _FLOATS * self.floats | _SERVICE * self.service
+        flags = _MARKED | _FLOATS * self.floats | _SERVICE * self.service | _OWN_RUN * self.own_run
         return flags | self.node << _NODE_AT | _SESSIONS * self.sessions | self.lineage
 
     @classmethod
@@ -56,7 +59,7 @@ class Mark(Value):
             return None
         return cls(
             limit & MAX_LINEAGE, limit >> _NODE_AT & _NODE_MASK, bool(limit & _FLOATS),
-            bool(limit & _SERVICE), bool(limit & _SESSIONS),
+            bool(limit & _SERVICE), bool(limit & _SESSIONS), own_run=bool(limit & _OWN_RUN),
         )  # fmt: skip
 
 

@@ -25,8 +25,8 @@ _REPLY = struct.Struct("=xBBxI8x")
 _PLACE = struct.Struct("=II")
 LISTENS = 10
 
-# Each node has its own log and its own ssid; all nodes share the other two directories.
-_IN_RUN = re.compile(rb"(?:/var)?(/run/(?!(?:syslog|ssi|lock|systemd)[/\0])[ -~]+)\0")
+# Each node has its own log, ssid and /run/node; all nodes share the other two directories.
+_IN_RUN = re.compile(rb"(?:/var)?(/run/(?!(?:syslog|ssi|node|lock|systemd)[/\0])[ -~]+)\0")
 
 
 @dataclasses.dataclass(slots=True)

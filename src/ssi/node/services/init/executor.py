@@ -110,11 +110,11 @@ class Executor:
                 self._runs[key] = _Run(group.create_task(self._follow(key, task)))
 
     async def _follow(self, key: str, task: Task) -> None:
-        mark = None
-        if task.is_exclusive:
-            mark = Mark(lineage_of(task.entry.id), self._cluster.node, floats=True)
-            if key not in self._jobs.find():
-                await self._end_strays(task)
+        mark, node = None, self._cluster.node
+        if task.is_exclusive or task.has_own_run:
+            mark = Mark(lineage_of(task.entry.id), node, floats=True, own_run=task.has_own_run)
+        if task.is_exclusive and key not in self._jobs.find():
+            await self._end_strays(task)
         if task.respawns:
             await self._respawn(key, task, mark)
         else:

@@ -33,9 +33,16 @@ class Task(Value):
 
         An entry for all nodes has no former node, and a getty's descendants are its users'.
         """
-        entry = self.entry
-        is_login = re.match(r"\S*getty\s", entry.command)
-        return entry.where != "all" and entry.action != "shutdown" and not is_login
+        return self.entry.where != "all" and self.entry.action != "shutdown" and not self._is_login
+
+    @property
+    def has_own_run(self) -> bool:
+        """Whether the entry's files in /run would collide with those on its other nodes."""
+        return not (self.entry.is_of_cluster or self.entry.where.isdigit() or self._is_login)
+
+    @property
+    def _is_login(self) -> bool:
+        return bool(re.match(r"\S*getty\s", self.entry.command))
 
 
 def lineage_of(entry_id: str) -> int:

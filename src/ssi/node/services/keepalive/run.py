@@ -29,7 +29,7 @@ from ssi.node.base.smallfiles import on_failure
 from ssi.node.base.waiting import by_own_thread, wait_at_most
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.keepalive import Ended, Moved, Started
-from ssi.node.cluster.state.program import Program
+from ssi.node.cluster.state.program import Program, Spread
 from ssi.node.cluster.state.slots import ENDS, UNKNOWN, Slot, SlotState
 from ssi.node.cluster.state.view import NodeState
 from ssi.node.process.lineages import Choice
@@ -92,6 +92,7 @@ class Run:
         self._pid = self._start_time = 0
         self._state = SlotState.START
         self._wanted_end = False
+        self._own_run = False
         self.closed = False
         """Whether the node leaves, so that the program has to end."""
 
@@ -110,6 +111,7 @@ class Run:
             return
         program = state.keepalive.program_of(slot)
         self._choice = Choice(lineage_of(slot), program.floats)
+        self._own_run = program.spread is not Spread.FREE
         status = await self._begin(slot, program)
         if status is None:
             status = await self._watch(program)
@@ -123,7 +125,9 @@ class Run:
 
     @property
     def _mark(self) -> Mark:
-        return Mark(self._choice.lineage, self._cluster.node, self._choice.floats)
+        return Mark(
+            self._choice.lineage, self._cluster.node, self._choice.floats, own_run=self._own_run
+        )
 
     @property
     def _process(self) -> Process:

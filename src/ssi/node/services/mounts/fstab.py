@@ -16,7 +16,7 @@ EVERY_NODE = tuple(range(1, MAX_NODE + 1))
 
 BUILT_IN = frozenset({
     "/", "/proc", "/sys", "/sys/kernel/config", "/dev", "/dev/pts", "/dev/shm", "/dev/mqueue",
-    "/devfs", "/run", "/run/lock", "/run/shm", "/cluster",
+    "/devfs", "/run", "/run/lock", "/run/node", "/run/shm", "/cluster",
 })  # fmt: skip
 """The ramdisk provides these directories (make-userland)."""
 

@@ -34,6 +34,8 @@ from ssi.node.userland.accounts import Account, find_account
 from ssi.node.userland.launcher import Program
 
 ROOT = Path("/")
+IN_USE = Path("/run/.units")
+"""Has a file for each unit whose files in /run have not been removed yet."""
 CONFINE = (f"{BIN}/python3", "/usr/lib/ssi/src/ssi/node/services/units/confine.py")
 
 DIRECTORIES = {
@@ -103,6 +105,11 @@ def make_directories(unit: Unit) -> None:
     """Make the directories that a start needs. A directory in /etc stays root's."""
     account = read_account(unit)
     os.umask(0o22)
+    if unit.all("RuntimeDirectory") or unit.one("PIDFile"):
+        IN_USE.mkdir(exist_ok=True)
+        if unit.name in os.listdir(IN_USE):  # the unit has died with another node
+            remove_directories(unit, restarts=True)
+        (IN_USE / unit.name).touch()
     for key in DIRECTORIES:
         for path in map(Path, _list_directories(unit, key)):
             is_new = not os.path.lexists(path)
@@ -137,6 +144,7 @@ def remove_directories(unit: Unit, *, restarts: bool) -> None:
     if unit.one("PIDFile"):
         with contextlib.suppress(OSError):
             Path("/run", unit.one("PIDFile")).unlink()
+    (IN_USE / unit.name).unlink(missing_ok=True)
 
 
 def read_pid_file(unit: Unit) -> int:

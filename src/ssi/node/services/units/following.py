@@ -13,7 +13,6 @@ from ssi.node.services.units import execution, lifecycle
 from ssi.node.services.units.lifecycle import DOWN, Phase
 from ssi.node.services.units.notices import Notice, Notices
 from ssi.node.services.units.standing import Standing
-from ssi.node.userland.inside import in_userland
 
 PID_FILE_S = 0.05
 
@@ -48,7 +47,7 @@ class Follower:
         """Return the process that PIDFile= names, or that a forking service has left."""
         unit = self._standing.run.unit
         if unit.one("PIDFile"):
-            pid = await in_userland(lambda: execution.read_pid_file(unit))
+            pid = await self._standing.in_its_view(lambda: execution.read_pid_file(unit))
             return await self._find(pid) if pid else None
         return await self._find() if unit.type == "forking" else None
 

@@ -176,6 +176,7 @@ class Runner(Standing):
 
     async def _prepare(self) -> tuple[str, str]:
         unit = self.run.unit
+        self.update(own_run=not plan.runs_once(self._cluster.state, self.run.parent or self.name))
         for kind, result in ("Condition", SKIPPED), ("Assert", "assert"):
             if any(key.startswith(f"Unit.{kind}") for key in unit.settings) and (
                 unmet := await in_userland(lambda kind=kind: find_unmet(unit, kind))  # type: ignore[misc]
@@ -187,7 +188,7 @@ class Runner(Standing):
             key = f"{self._prefix}{self.status.action}"
             await self._commands.run_helper(key, unit, Program(argv, {"PATH": OWN_PATH}))
         if unit.kind in {"service", "socket"}:
-            await in_userland(lambda: execution.make_directories(unit))
+            await self.in_its_view(lambda: execution.make_directories(unit))
         if self.name == forwarding.SOCKET:
             await in_userland(forwarding.give_up_link)
         if unit.kind == "socket" and not self.fds:
@@ -196,7 +197,7 @@ class Runner(Standing):
         return SUCCESS, ""
 
     async def _open_sockets(self, unit: Unit) -> None:
-        self.fds = await in_userland(lambda: sockets.open_sockets(unit))
+        self.fds = await self.in_its_view(lambda: sockets.open_sockets(unit))
         for index, fd in enumerate(self.fds):
             self._supervisor.launcher.keep(f"{self._prefix}{index}", fd)
 
@@ -315,7 +316,7 @@ class Runner(Standing):
                 execution.remove_directories(unit, restarts=restarts)
                 sockets.remove_files(unit)
 
-            await in_userland(remove)
+            await self.in_its_view(remove)
             await self._supervisor.sync()
         return SUCCESS, ""
 

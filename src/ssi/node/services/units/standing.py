@@ -8,7 +8,7 @@ import secrets
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from ssi.common import wire
 from ssi.common.changes import Changes
@@ -23,8 +23,10 @@ from ssi.node.services.units import lifecycle, plan
 from ssi.node.services.units.commands import Sockets
 from ssi.node.services.units.lifecycle import DOWN, Status
 from ssi.node.services.units.unit import Unit
+from ssi.node.userland.inside import in_userland
 
 P = ParamSpec("P")
+T = TypeVar("T")
 
 SAVED = Path("/run/ssi/units")
 
@@ -50,6 +52,8 @@ class Run(Record):
     """The number of failures for which OnFailure= has been carried out."""
     parent: str = ""
     """The socket unit that has started this instance for one connection."""
+    own_run: bool = False
+    """Whether the unit runs on several nodes, and so has its files of /run in /run/node."""
 
 
 class Standing:
@@ -101,7 +105,18 @@ class Standing:
     def mark(self) -> Mark:
         """The mark of the processes that this node starts."""
         sessions = self.run.unit.kill_mode in {"process", "none"}
-        return Mark(self.lineage, self._cluster.node, self.floats, service=True, sessions=sessions)
+        return Mark(
+            self.lineage,
+            self._cluster.node,
+            self.floats,
+            service=True,
+            sessions=sessions,
+            own_run=self.run.own_run,
+        )
+
+    async def in_its_view(self, work: Callable[[], T]) -> T:
+        """Run `work` in the userland, with the /run in which the unit makes its files."""
+        return await in_userland(work, own_run=self.run.own_run)
 
     def log(self, error: str) -> None:
         """Add a line to the unit's log."""

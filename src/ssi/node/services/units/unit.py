@@ -159,7 +159,7 @@ class Unit(Record):
 
     @property
     def needs_node(self) -> bool:
-        """Whether the unit has files in its node's own /run, or processes that outlive it."""
+        """Whether the unit has files in /run, or processes that outlive it."""
         has_files = self.is_script or bool(self.all("RuntimeDirectory"))
         has_files |= bool(re.match(r"[^/]|(/var)?/run/", self.one("PIDFile")))
         return has_files or self.kill_mode in {"process", "none"}
