@@ -43,7 +43,7 @@ int main(int argc, char **argv)
 			return NOT_EXECUTABLE;
 	}
 	(void)snprintf(count, sizeof(count), "%u", count_cpus());
-	if (*count != '0' && setenv("PYTHON_CPU_COUNT", count, 0))
+	if (*count != '0' && setenv("PYTEST_XDIST_AUTO_NUM_WORKERS", count, 0))
 		return NOT_EXECUTABLE;
 	if (setenv("SSI_LOADLEVEL", "1", 1))
 		return NOT_EXECUTABLE;

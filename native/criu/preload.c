@@ -67,7 +67,9 @@
 #include "proc.h"
 #include "traced.h"
 #include "unlinked.h"
+#include "cuts.h"
 #include "waits.h"
+#include "../lib/ghostly.h"
 
 #define KNOWN "/run/criu.kdat"
 #define KNOWN_HERE "/run/ssi/criu.kdat"
@@ -412,8 +414,10 @@ static long change_roles(void)
 		/* CRIU becomes an orphan, so the task has no extra child later. */
 		const pid_t other = fork();
 
-		if (other)
+		if (other) {
+			(void)prctl(SKIP_REAPERS, 0UL, 0UL, 0UL, 0UL);
 			_exit(other < 0);
+		}
 		is_criu = true;
 		/* CRIU gets its own session: otherwise an unreaped CRIU would keep the PID of the
 		 * process taken here, even after the process has moved on. */
@@ -914,10 +918,16 @@ static bool is_stopped(pid_t pid)
 long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *data)
 {
 	static pid_t interrupted;
-	static bool was_stopped;
+	static bool was_stopped, is_loaded;
 	long result;
 
 	FIND_NEXT(ptrace);
+	/* Early: after its verdict, ssid may remove the images before the threads are released. */
+	if (is_criu && !is_loaded) {
+		is_loaded = true;
+		load_waits();
+		load_cuts();
+	}
 	if (request == PTRACE_INTERRUPT && !getenv(MOVE_PLACE)) {
 		note_wait(pid);
 		interrupted = pid;
@@ -932,16 +942,22 @@ long our_ptrace(enum __ptrace_request request, pid_t pid, void *address, void *d
 	/* Not earlier: a thread that is still running could fork with the lent priority. */
 	if (request == PTRACE_SETREGSET && !getenv(MOVE_PLACE))
 		lend_priority(pid);
-	/* A stopped process that stays must not perform its calls. */
-	if (request == PTRACE_DETACH && (getenv(MOVE_PLACE) ? is_criu : !was_stopped) && release_thread(pid))
+	/* A stopped process must not perform its calls. */
+	if (request == PTRACE_DETACH && !keep_interrupted(pid) && (getenv(MOVE_PLACE) ? is_criu : !was_stopped) &&
+	    release_thread(pid))
 		return 0;
 	if (request == PTRACE_DETACH)
 		return_priority(pid);
 	result = next(request, pid, address, data);
 	/* CRIU saves these registers, and gives them back to a thread that stays. */
 	if (!result && request == PTRACE_GETREGSET && (uintptr_t)address == NT_PRSTATUS && !getenv(MOVE_PLACE) &&
-	    ((struct iovec *)data)->iov_len == sizeof(struct user_regs_struct))
+	    ((struct iovec *)data)->iov_len == sizeof(struct user_regs_struct)) {
+		if (was_stopped)
+			note_stopped(pid, ((struct iovec *)data)->iov_base);
+		else
+			note_cut(pid, ((struct iovec *)data)->iov_base);
 		(void)rewind_call(pid, ((struct iovec *)data)->iov_base);
+	}
 	return result;
 }
 

@@ -16,6 +16,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "cuts.h"
 #include "priorities.h"
 #include "traced.h"
 
@@ -87,16 +88,11 @@ void note_wait(pid_t pid)
 		(void)dprintf(list, "%d %" PRId64 "\n", pid, end);
 }
 
-/* Returns the end of a thread's wait, or NULL. A restoring CRIU reads the list, once. */
-static const struct deadline *find_deadline(pid_t pid)
+void load_waits(void)
 {
-	static bool is_read;
-	FCLOSED FILE *list = is_read || deadlines ? NULL : fopen(WAITS, "re");
-	const struct deadline wanted = { .thread = pid };
-	struct deadline **found;
+	FCLOSED FILE *list = fopen(WAITS, "re");
 	char line[WAIT_LINE], *end;
 
-	is_read = true;
 	while (list && fgets(line, sizeof(line), list)) {
 		const long thread = strtol(line, &end, 10);
 		const int64_t until = strtoll(end, NULL, 10);
@@ -104,7 +100,14 @@ static const struct deadline *find_deadline(pid_t pid)
 		if (until >= 0)
 			add_deadline(thread, until);
 	}
-	found = tfind(&wanted, &deadlines, compare_threads);
+}
+
+/* Returns the end of a thread's wait, or NULL. */
+static const struct deadline *find_deadline(pid_t pid)
+{
+	const struct deadline wanted = { .thread = pid };
+	struct deadline **found = tfind(&wanted, &deadlines, compare_threads);
+
 	return found ? *found : NULL;
 }
 
@@ -174,6 +177,7 @@ static bool begin_call(pid_t pid, int *stopped_by)
 
 bool release_thread(pid_t pid)
 {
+	const long done = rewind_cut(pid);
 	int stopped_by = 0;
 	uint64_t mask;
 	bool begun;
@@ -184,6 +188,8 @@ bool release_thread(pid_t pid)
 	begun = begin_call(pid, &stopped_by);
 	if (begun)
 		limit_wait(pid);
+	if (begun && done)
+		skip_done(pid, done);
 	if (stopped_by)
 		(void)syscall(SYS_kill, pid, stopped_by);
 	(void)set_mask(pid, mask);

@@ -23,6 +23,8 @@ enum { WAIT_LINE = 256, SECOND = 1000000000 };
 #pragma GCC visibility push(hidden)
 /* A thread is about to be interrupted. */
 void note_wait(pid_t pid);
+/* Reads the waits that the dump has noted. */
+void load_waits(void);
 /* Sets the registers back before a call that would fail with EINTR; false if there is no such call. */
 bool rewind_call(pid_t pid, struct user_regs_struct *regs);
 /* Releases a thread into its earlier call. A detach would interrupt the call unless the

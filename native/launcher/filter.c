@@ -5,11 +5,13 @@
 #include <errno.h>
 #include <linux/audit.h>
 #include <linux/filter.h>
+#include <linux/ioprio.h>
 #include <linux/seccomp.h>
 #include <signal.h>
 #include <stddef.h>
 #include <string.h>
 #include <sys/ptrace.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 #include <sys/types.h>
 #include <unistd.h>
@@ -103,9 +105,31 @@ static void filter_ipc(struct sock_filter *code, uint32_t range)
 	memcpy(code, block, sizeof(block));
 }
 
+enum { SETS_BLOCK = 6 };
+
+/* Writes the code that holds two calls on priorities, unless their first argument is `process`. */
+static size_t filter_sets(struct sock_filter *code, uint32_t get, uint32_t set, uint32_t process)
+{
+	const struct sock_filter block[SETS_BLOCK] = {
+		FILTER_IF(BPF_JEQ, get, 1, 0),
+		FILTER_IF(BPF_JEQ, set, 0, 4),
+		FILTER_LOAD(args[0]),
+		FILTER_IF(BPF_JEQ, process, 1, 0), /* else a group or a user */
+		FILTER_RETURN(SECCOMP_RET_USER_NOTIF),
+		FILTER_LOAD(nr),
+	};
+
+	memcpy(code, block, sizeof(block));
+	return SETS_BLOCK;
+}
+
 int filter_install(uint32_t first, uint32_t range)
 {
-	enum { CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]), EACH = 12, HEAD = 28 + IPC_BLOCK };
+	enum {
+		CALLS = sizeof(FILTER_CALLS) / sizeof(FILTER_CALLS[0]),
+		EACH = 12,
+		HEAD = 28 + IPC_BLOCK + 2 * SETS_BLOCK
+	};
 	const uint32_t end = first + (1U << PID_BITS);
 	struct sock_filter code[HEAD + CALLS * EACH + 1];
 	struct sock_fprog program = { .filter = code };
@@ -150,6 +174,8 @@ int filter_install(uint32_t first, uint32_t range)
 	code[at++] = (struct sock_filter)FILTER_IF(BPF_JEQ, PTRACE_SEIZE, 0, 1);
 	code[at++] = (struct sock_filter)FILTER_RETURN(hold_for_ghost(1));
 	code[at++] = (struct sock_filter)FILTER_RETURN(SECCOMP_RET_ALLOW);
+	at += filter_sets(&code[at], __NR_getpriority, __NR_setpriority, PRIO_PROCESS);
+	at += filter_sets(&code[at], __NR_ioprio_get, __NR_ioprio_set, IOPRIO_WHO_PROCESS);
 	for (size_t i = 0; i < CALLS; i++) {
 		const struct filter_call *call = &FILTER_CALLS[i];
 		uint32_t self = call->number == __NR_kill ? SECCOMP_RET_USER_NOTIF : SECCOMP_RET_ALLOW;

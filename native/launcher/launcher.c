@@ -235,9 +235,13 @@ static void set_signals(uint64_t blocked, uint64_t ignored)
 
 static int take_place(const struct launcher_start *start)
 {
-	if (start->flags & LAUNCHER_SESSION && setsid() < 0)
+	const unsigned long session = start->flags & LAUNCHER_SESSION;
+
+	if (start->flags & LAUNCHER_SUBSTITUTE)
+		return prctl(SUBSTITUTE, (unsigned long)start->group, session, 0UL, 0UL);
+	if (session && setsid() < 0)
 		return -1;
-	if (start->group >= 0 && !(start->flags & LAUNCHER_SESSION))
+	if (start->group >= 0 && !session)
 		return setpgid(0, start->group);
 	return 0;
 }

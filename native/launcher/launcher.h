@@ -38,6 +38,7 @@ enum launcher_flags {
 	LAUNCHER_IN_PLACE = 8,	/* the stand-in itself execs: no reply, and no further requests */
 	LAUNCHER_NAMED = 16,	/* the first word is the program's path, the others are its argv */
 	LAUNCHER_VISITORS = 4,	/* a stand-in below which the directory is /dev */
+	LAUNCHER_SUBSTITUTE = 32,	/* a stand-in for the number in `group`, which is taken */
 };
 
 struct launcher_adopt {

@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include <sys/prctl.h>
 
-enum { SET_GHOST = 0x55100001 };
+enum { SET_GHOST = 0x55100001, SUBSTITUTE = 0x55100003, SKIP_REAPERS = 0x55100004 };
 
 static inline bool kernel_knows_ghosts(void)
 {

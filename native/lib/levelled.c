@@ -16,7 +16,6 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
-#include <sched.h>
 #include <spawn.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -48,7 +47,6 @@ enum {
 	OURS = 3,	/* words before the program's argv: "place", the inode, the path */
 	MOST_WORDS = 4096,
 	NUMBER = 24,	/* characters */
-	LINE = 8192,
 	LOADAVG_SIZE = 128,
 };
 
@@ -137,6 +135,8 @@ static bool is_asked_about(const char *path, struct stat *file)
 	unsigned char byte;
 	uint64_t bit;
 
+	if (getenv("SSI_ELSEWHERE"))
+		return !portable_stat(path, file);
 	if (staying < 0 || portable_stat(path, file))
 		return false;
 	bit = file->st_ino % BITS;
@@ -208,28 +208,6 @@ static bool find_program(const char *name, char *path)
 			return true;
 	}
 	return false;
-}
-
-/*
- * Users ask nproc how many jobs to start, so nproc sees the CPUs of all nodes (/proc/stat).
- * Other programs ask how many threads they can use, and threads stay on one node.
- */
-int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *mask)
-{
-	const long written = syscall(__NR_sched_getaffinity, pid, size, mask);
-	char line[LINE];
-	FCLOSED FILE *cpus = NULL;
-
-	if (written < 0)
-		return -1;
-	memset((char *)mask + written, 0, size - (size_t)written);
-	if (strcmp(program_invocation_short_name, "nproc"))
-		return 0;
-	cpus = fopen("/proc/stat", "re");
-	for (size_t cpu = 0; cpus && fgets(line, sizeof(line), cpus);)
-		if (!strncmp(line, "cpu", 3) && line[3] != ' ')
-			CPU_SET_S(cpu++, size, mask);
-	return 0;
 }
 
 int execve(const char *path, char *const argv[], char *const envp[])

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-or-later */
+#define _GNU_SOURCE
 #include "controls.h"
 
+#include <fcntl.h>
 #include <linux/fs.h>
 #include <linux/hdreg.h>
 #include <linux/loop.h>
@@ -28,6 +30,7 @@ static const struct control controls[] = {
 	{ 0, 4, 0, { TIOCOUTQ, FIONREAD, TIOCGETD } },
 	{ 0, 8, 0, { TIOCGWINSZ } },
 	{ 8, 0, 0, { TIOCSWINSZ } },
+	{ 0, 0, CONTROL_VALUE, { F_GETPIPE_SZ, F_SETPIPE_SZ } }, /* cuse-as-pipe.patch */
 
 	{ 0, 4, CONTROL_DEVICE, { TIOCMGET, TIOCGSOFTCAR, TIOCGPTN, TIOCGDEV, TIOCGPKT, TIOCGPTLCK, TIOCGEXCL } },
 	{ 4, 0, CONTROL_DEVICE, { TIOCMBIS, TIOCMBIC, TIOCMSET, TIOCSSOFTCAR, TIOCPKT, TIOCSETD, TIOCSPTLCK } },

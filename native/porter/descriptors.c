@@ -68,6 +68,38 @@ static ssize_t transfer(const struct call *call, int fd, void *place, size_t siz
 	return reads ? recv(fd, place, size, MSG_DONTWAIT) : send(fd, place, size, MSG_DONTWAIT | MSG_NOSIGNAL);
 }
 
+/* Whether the terminal's driver has to time a read, which poll() does not do (VMIN and VTIME). */
+static bool is_timed(int fd)
+{
+	static int is_terminal = -1;	/* a holder has one object */
+	struct termios settings;
+	int number;
+
+	if (is_terminal < 0)
+		is_terminal = isatty(fd) && ioctl(fd, TIOCGPTN, &number);
+	return is_terminal && !tcgetattr(fd, &settings) && !(settings.c_lflag & ICANON) && settings.c_cc[VMIN] != 1;
+}
+
+static int reopen(int fd, int flags)
+{
+	char name[32];
+
+	(void)snprintf(name, sizeof(name), "/proc/self/fd/%d", fd);
+	return open(name, (fcntl(fd, F_GETFL) & O_ACCMODE) | flags | O_NOCTTY | O_CLOEXEC);
+}
+
+/* In a worker. */
+static struct outcome read_timed(const struct call *call, int fd, bool waits)
+{
+	const size_t most = call->head.value < sizeof(room) ? call->head.value : sizeof(room);
+	/* A serial line's open would wait for the carrier. */
+	const int own = fcntl(fd, F_GETFL) & O_NONBLOCK ? reopen(fd, O_NONBLOCK) : -1;
+	const ssize_t got = read(own >= 0 && !fcntl(own, F_SETFL, 0) ? own : fd, room, most);
+
+	(void)waits;
+	return (struct outcome){ .result = got < 0 ? failure() : got, .data = room, .length = got < 0 ? 0 : (size_t)got };
+}
+
 static void attempt_read(struct call *call, int fd)
 {
 	const size_t most = call->head.value < sizeof(room) ? call->head.value : sizeof(room);
@@ -105,6 +137,11 @@ static void do_ioctl(struct call *call, int fd)
 	const size_t length = call->length < sizeof(room) ? call->length : sizeof(room);
 	int result;
 
+	/* A holder's pipe is a third node's, and gets the ioctl. */
+	if (!is_holder && (call->head.value == F_GETPIPE_SZ || call->head.value == F_SETPIPE_SZ)) {
+		answer(call, failing(fcntl(fd, (int)call->head.value, call->head.size)), NULL, 0);
+		return;
+	}
 	if (call->head.operation == OPERATION_IOCTL_VALUE) {
 		answer(call, failing(ioctl(fd, call->head.value, (unsigned long)call->head.size)), NULL, 0);
 		return;
@@ -161,7 +198,10 @@ void attempt_on(struct call *call, int fd)
 		do_close(call, call->end);
 		return;
 	case OPERATION_READ:
-		attempt_read(call, fd);
+		if (is_holder && !(call->head.flags & FLAG_NONBLOCK) && is_timed(fd))
+			begin_worker(call, read_timed, fd);
+		else
+			attempt_read(call, fd);
 		return;
 	case OPERATION_WRITE:
 		attempt_write(call, fd);
@@ -215,14 +255,12 @@ struct end *adopt(struct end like)
 /* Reopens a terminal: other processes share the open file, so its flags must not change. */
 int prepare_held(int fd)
 {
-	char name[32];
 	struct stat file;
 	int own;
 
 	if (!isatty(fd) || fstat(fd, &file) || file.st_rdev == makedev(TTYAUX_MAJOR, 2))
 		return fd;
-	(void)snprintf(name, sizeof(name), "/proc/self/fd/%d", fd);
-	own = open(name, (fcntl(fd, F_GETFL) & O_ACCMODE) | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
+	own = reopen(fd, O_NONBLOCK);
 	if (own < 0)
 		return fd;
 	close(fd);

@@ -261,7 +261,6 @@ while signal.sigwait([signal.SIGUSR1]):
 ELSEWHERE = """\
 cd /root/renamed && rm removed && mv renamed renamed.1 && echo new >other && mv other replaced
 """
-A_DIRECTORY = "a directory that another node has renamed: /root/renamed/directory"
 
 
 def test_what_it_has_open_is_removed_and_renamed_on_another_node(trio: Cluster) -> None:
@@ -281,8 +280,8 @@ def test_what_it_has_open_is_removed_and_renamed_on_another_node(trio: Cluster) 
                 said = process.stdout.readline().decode()
                 assert said == f"{name} before {' '.join(moved)}\n"
         trio.run(2, "mv", "/root/renamed/directory", "/root/renamed/other")
-        checked = trio.try_run(3, "migrate", "--check", pid)
-        assert checked.out == f"{pid}: its working directory is {A_DIRECTORY}\n"
+        trio.run(3, "migrate", "3", pid)
+        assert trio.run(3, "readlink", f"/proc/{pid}/cwd") == "/root/renamed/other\n"
         trio.run(3, "kill", pid)
     assert "on node3 on node2 on node1" in " ".join(
         trio.run(2, "cat", "/root/renamed/renamed.1").split()

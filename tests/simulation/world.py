@@ -386,6 +386,7 @@ def install(monkeypatch):
         "flocks": types.SimpleNamespace(take_over=lambda: None), "parent_of": lambda _: PID - 1,
         "rewrite": types.SimpleNamespace(list_pending=lambda _: []),
         "read_status": lambda _: {}, "parse_caller": lambda _: ROOT, "read_limits": lambda _: [],
+        "find_for_start": lambda *_, **__: (),
         "read_total": lambda _: (), "read_usage": lambda _: ((), ()),
     }  # fmt: skip
     tables = bodies, driver, ghosts, groups, standins

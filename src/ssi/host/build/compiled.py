@@ -104,13 +104,15 @@ PRODUCTS = (
         f"{CRIU}.preload.so",
         _list_c(
             "criu/preload criu/libnet criu/places criu/priorities criu/unlinked criu/waits "
+            "criu/cuts "
             + _TRACER
         ),
         SHARED,
     ),
     # Every program below bash-ll loads this library, and each segment costs a mapping and a fault.
     Product(
-        "usr/lib/ssi/levelled.so", _list_c("lib/levelled"), (*SHARED, "-Wl,-z,noseparate-code"),
+        "usr/lib/ssi/levelled.so", _list_c("lib/levelled lib/pools"),
+        (*SHARED, "-Wl,-z,noseparate-code"),
         is_portable=True,
     ),
     *OF_RAMDISK,

@@ -39,6 +39,7 @@ from ssi.node.process.held import Held
 from ssi.node.process.listener import Listener
 from ssi.node.process.location import Locator
 from ssi.node.process.pidfds import Pidfds
+from ssi.node.process.priorities import Priorities
 from ssi.node.process.remotefiles import RemoteFiles
 from ssi.node.process.standins import StandIns
 from ssi.node.process.tracers import Tracers
@@ -69,6 +70,7 @@ class ProcessSpace:
         self.foreign = Foreign(cluster, self.rpc, launcher, self.locator, ics)
         self.listener = Listener(self.foreign.judge, self.porter)
         Attributes(self.foreign, ics)
+        Priorities(self.foreign, self.rpc, self.locator, ics)
         Tracers(self.foreign, self.locator, launcher)
         self._barrier = Barrier()
         family = Family(self.rpc, self.locator, ics)

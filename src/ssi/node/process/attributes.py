@@ -96,7 +96,7 @@ class Layout(Value):
 LAYOUTS: Mapping[str, Layout] = {
     "getpgid": Layout(121, (Role.PID,)),
     "getsid": Layout(124, (Role.PID,)),
-    # A group's or a user's processes are looked for on the caller's node only.
+    # priorities.py has the calls on a group or a user.
     "getpriority": Layout(140, (os.PRIO_PROCESS, Role.PID)),
     "setpriority": Layout(141, (os.PRIO_PROCESS, Role.PID, Role.VALUE)),
     "sched_setparam": Layout(142, (Role.PID, Role.GIVEN), _PRIORITY.size),
@@ -163,7 +163,7 @@ class Attributes:
         return Verdict(reply.result, written=(target, taken) if target else None)
 
     async def _answer(self, attempt: Attempt) -> Reply:
-        return reply_to(lambda: _make(attempt))
+        return reply_to(lambda: make_call(attempt))
 
 
 def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
@@ -181,7 +181,7 @@ def read_attributes(read: Callable[[int], bytes]) -> bytes | None:
     return (head + given[4 : ATTRIBUTES.size]).ljust(ATTRIBUTES.size, b"\0")
 
 
-def _make(attempt: Attempt) -> Reply:
+def make_call(attempt: Attempt) -> Reply:
     """Make a permitted call; return its result, and the bytes it wrote. Raises OSError."""
     check(attempt)
     layout = LAYOUTS[attempt.name]

@@ -67,11 +67,12 @@ class Births:
 
     async def _start(self, body: Body, request: StartBody, program: Program) -> StartFailure | None:
         descriptors, parent = request.descriptors, request.parent
-        session = parent if program.session else request.session
         fds: dict[int, int] = {}
         try:
             with on_failure(lambda: self._bodies.apply(body, on_drop)), releasing(program):
-                above = await self._bodies.place(body, [parent], session, program.group)
+                above = await self._bodies.place(
+                    body, [parent], request.session, program.group, leads=program.session
+                )
                 if above.is_for_visitors and request.named:
                     # No user has asked for this node, so the program must not lose its parent.
                     raise OSError(errno.EEXIST, "taken", f"the PID of parent {parent}")
@@ -117,7 +118,7 @@ class Births:
         """Return a function that opens the remote device for one of the ghost's descriptors."""
         flags = one.flags & (os.O_ACCMODE | os.O_NONBLOCK)
         return functools.partial(
-            self._device.open_here, self._bodies.handle_of(body, one.fd), flags
+            self._device.open_here, self._bodies.handle_of(body, one.fd), flags, one.pipe
         )
 
 

@@ -223,9 +223,12 @@ class Bodies(Driver[Body]):
             dataclasses.replace(self.make(key, node, Phase.LINK), kept=True)
         )
 
-    async def place(self, body: Body, parents: Sequence[int], session: int, group: int) -> StandIn:
+    async def place(
+        self, body: Body, parents: Sequence[int], session: int, group: int, *, leads: bool
+    ) -> StandIn:
         """Return the stand-in below which the body is to be born; raises SsiError."""
-        above = await self._stand_ins.use(body, Place(session, group, body.devices, parents))
+        place = Place(parents[0] if leads else session, group, body.devices, parents, leads)
+        above = await self._stand_ins.use(body, place)
         self.apply(body, life.on_place, above.pid)
         return above
 

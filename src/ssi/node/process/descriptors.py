@@ -14,6 +14,7 @@ import dataclasses
 import functools
 import itertools
 import os
+import re
 import socket
 import stat
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -21,12 +22,15 @@ from pathlib import Path
 from typing import Annotated
 
 from ssi.common.wire import Natural, Record, Value
+from ssi.node.base import features
 from ssi.node.base.libc import syscall
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import list_pids
 from ssi.node.base.smallfiles import on_failure, read_record
 from ssi.node.process import positions
+from ssi.node.process.pipes import Pipe, read_pipe
 from ssi.node.userland.root import SYSROOT
+from ssi.node.userland.rootfiles import identify, open_deleted
 
 MOST = 60
 """Descriptors that go along at most."""
@@ -39,7 +43,12 @@ _ORDER = {0: 0, 1: -1}
 _ROUNDS = 5
 """A listing that changes while it is read is repeated so many times at most."""
 
-KEPT_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_NONBLOCK | os.O_DIRECTORY | os.O_PATH
+KEPT_FLAGS = (
+    os.O_ACCMODE | os.O_APPEND | os.O_NONBLOCK | os.O_DIRECTORY | os.O_PATH | os.O_SYNC
+    | os.O_DIRECT | os.O_NOATIME
+)  # fmt: skip
+
+_TERMINAL = re.compile(r"/dev/(ssi|console|tty\w*|pts/\d+)")
 
 SHARED_MEMORY = "/dev/shm/"
 """On the root, and the same on all nodes (make-userland)."""
@@ -61,6 +70,11 @@ class Descriptor(Record):
     """The number of the shared position; 0 for none, as for a directory."""
     same_as: Annotated[int, range(-1, MAX_FD)] = -1
     """The earlier descriptor that this descriptor duplicates."""
+    deleted: str = ""
+    """The identity of a file that has no name any more."""
+    pipe: Pipe | None = None
+    is_alike: bool = True
+    """Whether the counterpart is of the same kind; a socket, for one, becomes a pipe."""
 
 
 class Open(Value):
@@ -129,7 +143,7 @@ def describe(pid: int, opened: Iterable[Open]) -> list[Descriptor]:
                 one = dataclasses.replace(one, same_as=before.fd)
                 break
         found.append(one)
-    return found[:MOST]
+    return found
 
 
 def flags_of(pid: int, fd: int) -> int:
@@ -144,17 +158,21 @@ def describe_one(pid: int, fd: int, flags: int) -> Descriptor:
     kept = flags & KEPT_FLAGS
     if stat.S_ISCHR(status.st_mode) and status.st_rdev in MEMORY:
         return Descriptor(fd, kept, MEMORY[status.st_rdev])
-    if not (stat.S_ISDIR(status.st_mode) or stat.S_ISREG(status.st_mode)):
-        return Descriptor(fd, kept)
+    if stat.S_ISDIR(status.st_mode):
+        os.access(f"{name}/..", os.F_OK)  # makes the kernel follow another node's rename
     path = os.readlink(name)
     if stat.S_ISDIR(status.st_mode) and is_on_root(path, status):
         return Descriptor(fd, kept, path, status.st_ino)
-    if stat.S_ISREG(status.st_mode) and is_on_root(path, status):
+    if stat.S_ISREG(status.st_mode):
+        is_deleted = not status.st_nlink and status.st_dev == _device_of(SYSROOT)
         # A stock kernel shares no position: the file stays here, as a pipe does.
-        position = positions.share_of(pid, fd)
-        if position or kept & os.O_PATH:
-            return Descriptor(fd, kept, path, status.st_ino, position)
-    return Descriptor(fd, kept)
+        if (is_deleted or is_on_root(path, status)) and (
+            (position := positions.share_of(pid, fd)) or (kept & os.O_PATH and not is_deleted)
+        ):
+            deleted = identify(name) if is_deleted else ""
+            return Descriptor(fd, kept, path, status.st_ino, position, deleted=deleted)
+    is_alike = features.PIPES if stat.S_ISFIFO(status.st_mode) else _TERMINAL.fullmatch(path)
+    return Descriptor(fd, kept, pipe=read_pipe(pid, fd, status), is_alike=bool(is_alike))
 
 
 def is_on_root(path: str, status: os.stat_result) -> bool:
@@ -256,8 +274,11 @@ def open_on_root(one: Descriptor, sees: int) -> int:
 
     The open uses the mounts of process `sees`.
     """
-    path = f"/proc/{sees}/root/{one.path}"
-    fd = os.open(path, one.flags | os.O_CLOEXEC | os.O_NOCTTY)
+    top, flags = Path(f"/proc/{sees}/root"), one.flags | os.O_CLOEXEC | os.O_NOCTTY
+    if one.deleted:
+        fd = open_deleted(one.deleted, flags, top)
+    else:
+        fd = os.open(f"{top}/{one.path}", flags)
     if not one.inode:
         return fd
     with on_failure(lambda: os.close(fd)):

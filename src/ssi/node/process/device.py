@@ -38,6 +38,7 @@ from ssi.node.base.waiting import wait_until
 from ssi.node.porter.frames import MOST_IO, Kind
 from ssi.node.porter.opened import kind_of
 from ssi.node.porter.porter import Porter
+from ssi.node.process.pipes import Pipe, show_as
 from ssi.node.userland.launcher import Launcher
 
 logger = logging.getLogger(__name__)
@@ -260,18 +261,18 @@ class Device:
             path.unlink()
             self._notify(int(path.name))
 
-    async def open(self, handle: int, flags: int) -> int:
+    async def open(self, handle: int, flags: int, pipe: Pipe | None = None) -> int:
         """Return a descriptor of the device for `handle`; raises OSError."""
-        return await asyncio.to_thread(self.open_here, handle, flags)
+        return await asyncio.to_thread(self.open_here, handle, flags, pipe)
 
-    def open_here(self, handle: int, flags: int) -> int:
+    def open_here(self, handle: int, flags: int, pipe: Pipe | None = None) -> int:
         """Open the device; do not call from the event loop's thread, which answers the kernel."""
         thread = threading.current_thread().native_id
         assert thread
         # ssid recognises its own request by the thread.
         self._opening[thread] = handle
         try:
-            return os.open(PATH, flags | os.O_CLOEXEC | os.O_NOCTTY)
+            return show_as(os.open(PATH, flags | os.O_CLOEXEC | os.O_NOCTTY), pipe)
         finally:
             self._opening.pop(thread, None)
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import fcntl
 import os
 import signal
 from collections.abc import Collection
 
 from ssi.node.base.pids import origin_of
 from ssi.node.base.processes import join_masks, kill, list_userland, read_stat, read_status
+from ssi.node.base.smallfiles import closing_fd
 
 MOST_ANCESTORS = 32
 
@@ -28,6 +30,16 @@ def list_group(group: int) -> list[int]:
 def has_members(group: int) -> bool:
     """Return whether a group has members on this node."""
     return group_of(group) == group or bool(list_group(group))
+
+
+def is_in_use(number: int) -> bool:
+    """Return whether a thread, a group or a session has the number; F_SETOWN takes any of them."""
+    with closing_fd(os.eventfd(0)) as fd:
+        try:
+            fcntl.fcntl(fd, fcntl.F_SETOWN, number)
+        except ProcessLookupError:
+            return False
+    return True
 
 
 def group_of(pid: int) -> int:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import fcntl
 import struct
+from pathlib import Path
 
 from ssi.node.process.device import duplicated
 
@@ -35,6 +36,13 @@ def share_of(pid: int, fd: int) -> int:
 def find_of(pid: int, fd: int) -> int:
     """Return the number of the position that a process's file shares already, or 0."""
     return _ask(pid, fd, _FIND)
+
+
+def refresh_all(pid: int) -> None:
+    """Have /proc show the present positions of a frozen process; raises ProcessLookupError."""
+    for link in Path(f"/proc/{pid}/fd").glob("*"):
+        if link.is_file():
+            find_of(pid, int(link.name))
 
 
 def _ask(pid: int, fd: int, command: int) -> int:

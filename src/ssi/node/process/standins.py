@@ -5,12 +5,14 @@ Bodies are born below stand-ins, so the kernel itself answers getppid(), getsid(
 A stand-in is a fork of a visitors' stand-in, or of another stand-in of the same session.
 A visitors' stand-in is a fork of the launcher, and stands for no process. Its mount namespace has
 another node's /dev; each node whose /dev a process here uses has one visitors' stand-in.
+A substitute is a stand-in for a PID that is taken here, and has another PID itself.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import itertools
 import logging
 import os
@@ -27,7 +29,7 @@ from ssi.node.base.smallfiles import forget_file
 from ssi.node.base.waiting import wait_at_most
 from ssi.node.cluster.rpc import Rpc
 from ssi.node.process.driver import Driver
-from ssi.node.process.jobcontrol import list_group, session_of
+from ssi.node.process.jobcontrol import is_in_use, list_group, session_of
 from ssi.node.process.lifecycle import standin as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll
 from ssi.node.process.lifecycle.standin import VISITORS, Phase, StandIn
@@ -58,6 +60,8 @@ class Place(NamedTuple):
     """The node whose /dev the process has; a whole session has the same /dev."""
     parents: Sequence[int] = ()
     """The ancestors that matter, nearest first."""
+    leads: bool = False
+    """Whether the process leads a session, so that its parent may be in any."""
 
 
 class StandIns(Driver[StandIn]):
@@ -83,6 +87,11 @@ class StandIns(Driver[StandIn]):
     def pids(self) -> set[int]:
         """The PIDs of all stand-ins."""
         return set(self._by_pid)
+
+    @property
+    def visitors(self) -> list[int]:
+        """The PIDs of the visitors' stand-ins."""
+        return [one.found_by for one in self if one.is_for_visitors]
 
     def client_of(self, pid: int) -> Launcher:
         """Return the client of a stand-in; the launcher's if there is no such stand-in."""
@@ -110,7 +119,8 @@ class StandIns(Driver[StandIn]):
         """Return the stand-in below which `user` is to be born; raises SsiError.
 
         The visitors' stand-in replaces a parent whose PID is in no node's range (each node has such
-        PIDs for itself), or is taken here. No stand-in of `user` is ended before `note_start`.
+        PIDs for itself), or is taken on a stock kernel. No stand-in of `user` is ended before
+        `note_start`.
         """
         if not await wait_at_most(SHOWN_S, self.devices_shown.wait()):
             raise SsiError(f"node{self._rpc.node} has no /devfs yet")
@@ -149,18 +159,43 @@ class StandIns(Driver[StandIn]):
         group, session = place.group, place.session
         if group in {0, session}:
             return
-        if self.get(str(group)) or session not in map(session_of, list_group(group)):
+        has_stand_in = any(one.stands_for == group for one in self)
+        if has_stand_in or session not in map(session_of, list_group(group)):
             await self._have(user, group, place)
 
     async def _have(self, user: Entry, pid: int, place: Place) -> StandIn:
         """Find or start the stand-in `pid` for `user`, 0 for the visitors'; raises SsiError."""
         key = str(pid) if pid else f"{VISITORS}{place.devices}"
+        if not pid or not features.SUBSTITUTES:
+            return await self._have_as(key, user, place)
+        if not self._needs_substitute(pid, place):
+            try:
+                return await self._have_as(key, user, place)
+            except SsiError:
+                if not self._needs_substitute(pid, place):
+                    raise
+        try:
+            return await self._have_as(f"{pid}.{place.session}", user, place)
+        except SsiError:
+            if is_in_use(pid):
+                raise
+        return await self._have_as(key, user, place)
+
+    def _needs_substitute(self, pid: int, place: Place) -> bool:
+        """Return whether a process, a group, a session or an unfit stand-in has the number."""
+        if one := self.get(str(pid)):
+            is_bound = one.phase is Phase.LIVES and bool(origin_of(place.session))
+            return is_bound and not place.leads and session_of(pid) != place.session
+        return not is_ending(pid) if session_of(pid) else is_in_use(pid)
+
+    async def _have_as(self, key: str, user: Entry, place: Place) -> StandIn:
         await self.wait_for(lambda: not ((one := self.get(key)) and one.phase is Phase.ENDING))
         if (one := self.get(key)) is None:
-            if not is_ending(pid):
-                raise SsiError(f"PID {pid} is taken")
-            leads = pid in {0, place.session} or not origin_of(place.session)
-            one = self.add(StandIn(key, pid, place.devices, leads))
+            new = StandIn(key, int(key) if key.isdigit() else 0, place.devices, leads=True)
+            if not is_ending(new.pid):
+                raise SsiError(f"PID {new.pid} is taken")
+            leads = new.stands_for in {0, place.session} or not origin_of(place.session)
+            one = self.add(dataclasses.replace(new, leads=leads))
             self._tasks.spawn(self._connect(one, place))
         self.apply(one, life.on_use, user, starts=True)
         await self.wait_for(lambda: one.phase is not Phase.STARTING)
@@ -172,11 +207,13 @@ class StandIns(Driver[StandIn]):
         if one.is_for_visitors:
             program = Program([], {}, home_directory(one.devices), visitors=bool(features.MOUNTS))
         else:
-            above = 0 if one.leads else self._find_above(one.pid, place)
+            above = 0 if one.leads else self._find_above(one.stands_for, place)
             self.apply(one, life.on_place, await self._have(one, above, place))
             # A stand-in that is no leader is in the session's own group: no call asks for that.
             group = STAYS if one.leads else LEADS
             program = Program([], {}, pid=one.pid, session=one.leads, group=group)
+            if one.is_substitute:
+                program = dataclasses.replace(program, group=one.stands_for, substitute=True)
         parent = self.client_of(one.parent)
         parent.forget(one.job)  # an earlier stand-in may have ended while no ssid ran
 
@@ -266,7 +303,7 @@ class StandIns(Driver[StandIn]):
 
     async def end(self, pid: int) -> None:
         """End a stand-in whose process has ended. The kernel orphans the stand-in's children."""
-        if one := self.get(str(pid)):
+        if (one := self.get(str(pid)) or self.find(pid)) and not one.is_for_visitors:
             self.apply(one, life.on_doom)
             await self.wait_for(lambda: one.is_gone or not one.doomed)
         elif pid not in self:

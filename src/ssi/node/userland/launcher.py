@@ -74,6 +74,7 @@ class _Flag(enum.IntFlag):
     VISITORS = 4
     IN_PLACE = 8
     NAMED = 16
+    SUBSTITUTE = 32
 
 
 UNLIMITED = 2**64 - 1
@@ -116,6 +117,8 @@ class Program(Value):
     """Whether the first argument is the program's path, and only the others are its argv."""
     packed: Packed | None = None
     """Further arguments, and variables."""
+    substitute: bool = False
+    """A stand-in with any PID, for the process `group` (pid-substitute.patch)."""
 
 
 @dataclasses.dataclass(slots=True)
@@ -143,6 +146,8 @@ def _pack_start(
         flags |= _Flag.VISITORS
     if program.named:
         flags |= _Flag.NAMED
+    if program.substitute:
+        flags |= _Flag.SUBSTITUTE
     packet = _START.pack(
         _Request.START, key.encode(), program.pid, program.blocked, program.ignored, program.uid,
         uid, program.gid, gid, program.umask, program.nice, flags, program.group,

@@ -9,6 +9,8 @@ import errno
 import os
 import stat
 import struct
+import time
+from pathlib import Path
 
 from ssi.common.errors import ProtocolError
 from ssi.common.textfile import decode_text
@@ -22,6 +24,34 @@ SIZE = _NAME.size
 
 _OPENAT2, _RESOLVE_IN_ROOT = 437, 0x10
 MAX_CONFIGURATION = 1 << 20
+
+_UNLINKED = 12
+"""The type of a deleted file's handle (gfs2-open-unlinked.patch)."""
+FREES_S = 10.0
+
+_AT_FDCWD, _AT_SYMLINK_FOLLOW = -100, 0x400
+_MOST_BYTES = 128
+
+
+class _Handle(ctypes.Structure):
+    _fields_ = (
+        ("size", ctypes.c_uint), ("kind", ctypes.c_int), ("data", ctypes.c_ubyte * _MOST_BYTES)
+    )  # fmt: skip
+
+
+def identify(path: str, *, follow: bool = True) -> str:
+    """Return the unique identity of a file; raises OSError. `follow`: of a link's target."""
+    handle, mount = _Handle(size=_MOST_BYTES), ctypes.c_int()
+    failed = LIBC.name_to_handle_at(
+        _AT_FDCWD,
+        os.fsencode(path),
+        ctypes.byref(handle),
+        ctypes.byref(mount),
+        _AT_SYMLINK_FOLLOW if follow else 0,
+    )
+    if failed:
+        raise OSError(ctypes.get_errno(), "no handle of a file", path)
+    return f"{handle.kind}:{bytes(handle.data[: handle.size]).hex()}"
 
 
 def read_name(data: bytes) -> str:
@@ -39,19 +69,32 @@ def pack_name(name: str) -> bytes:
     return _NAME.pack(kind, len(words), *words, *([0] * (8 - len(words))))
 
 
-def open_root() -> contextlib.AbstractContextManager[int]:
+def open_root(top: Path = SYSROOT) -> contextlib.AbstractContextManager[int]:
     """Return a context with a descriptor of the root."""
-    return closing_fd(os.open(SYSROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+    return closing_fd(os.open(top, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
 
 
-def open_handle(kind: int, handle: bytes, flags: int) -> int:
+def open_handle(kind: int, handle: bytes, flags: int, top: Path = SYSROOT) -> int:
     """Return a descriptor of the root's file with this file handle; raises OSError."""
     packed = struct.pack("=Ii", len(handle), kind) + handle
-    with open_root() as root:
+    with open_root(top) as root:
         file: int = LIBC.open_by_handle_at(root, packed, flags | os.O_CLOEXEC)
     if file < 0:
         raise OSError(ctypes.get_errno(), "open_by_handle_at")
     return file
+
+
+def open_deleted(identity: str, flags: int, top: Path) -> int:
+    """Open a deleted file by the result of `identify`, on the mount `top`; raises OSError."""
+    handle, end_s = bytes.fromhex(identity.partition(":")[2]), time.monotonic() + FREES_S
+    while True:
+        try:
+            return open_handle(_UNLINKED, handle, flags, top)
+        except OSError as error:
+            # GFS2 says ESTALE also while a node that has closed the file tries to free it.
+            if error.errno != errno.ESTALE or time.monotonic() > end_s:
+                raise
+        time.sleep(0.01)
 
 
 def open_name(name: str) -> contextlib.AbstractContextManager[int]:

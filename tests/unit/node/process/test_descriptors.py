@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ssi.node.process import descriptors
-from ssi.node.process.descriptors import Calm, Descriptor, describe, list_inherited
+from ssi.node.process.descriptors import Calm, describe, list_inherited
 
 
 def test_only_files_may_have_to_be_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -30,9 +30,9 @@ def test_only_files_may_have_to_be_waited_for(monkeypatch: pytest.MonkeyPatch) -
         assert not calm.has_all([*opened, kept[file.fileno()]])
         first, *rest = describe(own, opened)
         assert first.path == "/dev/null"
-        assert rest == [
-            Descriptor(pipe[0], os.O_RDONLY), Descriptor(pipe[1], os.O_WRONLY),
-            Descriptor(twin, os.O_WRONLY, same_as=pipe[1]),
+        assert [(one.fd, one.flags, one.same_as) for one in rest] == [
+            (pipe[0], os.O_RDONLY, -1), (pipe[1], os.O_WRONLY, -1), (twin, os.O_WRONLY, pipe[1]),
         ]  # fmt: skip
+        assert {(one.path, one.pipe.inode) for one in rest} == {("", os.fstat(twin).st_ino)}
         for fd in (*pipe, twin, *calm._held.values()):
             os.close(fd)

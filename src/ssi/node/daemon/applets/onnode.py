@@ -11,7 +11,7 @@ import os
 import re
 import secrets
 import signal
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from ssi.common.errors import NodeLost, ProtocolError, SsiError, UsageError
 from ssi.node.base.caller import parse_caller, read_limits
@@ -21,7 +21,9 @@ from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics
 from ssi.node.daemon.applets.command import Invocation, Parser, applet, command
 from ssi.node.migration.space import ProcessSpace
-from ssi.node.process.descriptors import Calm, Descriptor, describe, list_inherited
+from ssi.node.process.confinement import find_for_start
+from ssi.node.process.descriptors import MOST, Calm, Descriptor, describe, list_inherited
+from ssi.node.process.family import list_children
 from ssi.node.process.lifecycle.ghost import Ghost, Phase, on_end, on_forget
 from ssi.node.process.messages import StartBody, StartFailure
 from ssi.node.process.orders import Hello, Order, Report, pack_order, parse_hello, parse_report
@@ -79,8 +81,9 @@ class Onnode:
         if len(request.argv) < 4 or not re.fullmatch("[0-9]{1,20}", request.argv[1]):
             raise UsageError("place INODE PATH WORD...: native/lib/levelled.c calls this applet")
         inode, program = int(request.argv[1]), list(request.argv[2:])
+        elsewhere = "SSI_ELSEWHERE" in request.environment
         try:
-            with self._leveller.place(inode, program[0], request.pid) as node:
+            with self._leveller.place(inode, program[0], request.pid, elsewhere=elsewhere) as node:
                 options = argparse.Namespace(node=node, pin=False)
                 return await self._run(request, output, options, program)
         except NotStarted as error:
@@ -115,7 +118,6 @@ class Onnode:
             Ghost(secrets.token_hex(8), request.pid, node, int(fields[START]), Phase.STARTING)
         )
         try:
-            _check_parent(int(fields[1]), named=request.name == "place" and not known)
             async with encoding(request, command) as pieces:
                 failure = await self._start(
                     ghost, request, pieces, fields, hello, pinned=options.pin, may_run=bool(known)
@@ -163,6 +165,8 @@ class Onnode:
         """
         pid, named = request.pid, request.name == "place"
         parent, group, session, tty = map(int, fields[1:5])
+        if (above := self._stand_ins.find(parent)) and above.is_substitute:
+            parent = above.stands_for
         status = read_status(pid)
         first, rest = pieces
         start = StartBody(
@@ -172,6 +176,8 @@ class Onnode:
             await self._describe_opened(pid), self._stand_ins.devices_of(pid), pinned, named,
             first,
         )  # fmt: skip
+        if not may_run and (loss := next(self._find_losses(start, status), None)):
+            raise NotStarted(f"the command cannot run on node{ghost.node}: {loss}")
         while ghost.starts:
             try:
                 async with self._ics.call(ghost.node, start) as stream:
@@ -187,14 +193,34 @@ class Onnode:
             raise NotStarted(f"node{ghost.node} was lost")
         return None
 
+    def _find_losses(self, start: StartBody, status: Mapping[str, list[str]]) -> Iterator[str]:
+        """Yield the reasons why a command must not start on another node."""
+        yield from find_for_start(
+            start.caller.pid, self._stand_ins.visitors, is_asked=not start.named
+        )
+        if len(start.descriptors) > MOST:
+            yield f"the process has {len(start.descriptors)} descriptors, and {MOST} can go along"
+        if start.named:
+            yield from _find_differences(start, status)
 
-def _check_parent(parent: int, *, named: bool) -> None:
-    """Raise NotStarted if a program has lost its parent, and would lead a session elsewhere.
 
-    A caller of `onnode` has asked for a node, and gets that node regardless.
-    """
-    if named and not origin_of(parent):
-        raise NotStarted("the program's parent has ended")
+def _find_differences(start: StartBody, status: Mapping[str, list[str]]) -> Iterator[str]:
+    """Yield what a program could notice on another node. A caller of `onnode` accepts that."""
+    pid = start.caller.pid
+    if not origin_of(start.parent):
+        yield "the program's parent has ended"
+    if list_children(pid):
+        yield "the process has children"
+    if status["TracerPid"] != ["0"]:
+        yield "the process is traced"
+    if os.sched_getscheduler(pid) != os.SCHED_OTHER:
+        yield "the process has a scheduling policy"
+    own = read_status(os.getpid())
+    if any(status.get(name) != own[name] for name in ("CapBnd", "CapAmb")):
+        yield "the process has changed its capabilities"
+    for one in start.descriptors:
+        if not one.is_alike:
+            yield f"descriptor {one.fd} would change its kind"
 
 
 def _begin_here(request: Request, output: Output, command: list[str], *, pin: bool) -> int:

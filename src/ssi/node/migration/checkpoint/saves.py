@@ -46,6 +46,7 @@ from ssi.node.migration.obstacles.obstacles import (
     Obstacles,
     ask_about,
 )
+from ssi.node.process import positions
 from ssi.node.process.foreign import Foreign
 from ssi.node.process.inquiries import Reply
 from ssi.node.process.location import Locator
@@ -143,6 +144,8 @@ class Saves:
     async def _find(self, pid: int, tracer: int = 0) -> list[str]:
         """Return the obstacles of a local process; raises ProcessLookupError, or CannotMove."""
         found = await self._obstacles.find(pid, to_leave=False, tracer=tracer)
+        if tracer and not found:
+            await asyncio.to_thread(positions.refresh_all, pid)
         return found or await asyncio.to_thread(lambda: list(find_losses(pid)))
 
     # -- on the caller's node --------------------------------------------------------------------

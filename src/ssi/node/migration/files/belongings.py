@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import bisect
 import contextlib
-import ctypes
 import errno
 import os
 import stat
@@ -20,20 +19,11 @@ from pathlib import Path
 from ssi.common import wire
 from ssi.common.errors import ProtocolError
 from ssi.common.wire import Message, Natural, Record
-from ssi.node.base.libc import LIBC
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.files.links import DELETED, find_link
 from ssi.node.process.descriptors import SHARED_MEMORY, flags_of, list_open
 from ssi.node.userland.root import SYSROOT
-
-_AT_FDCWD, _AT_SYMLINK_FOLLOW = -100, 0x400
-_MOST_BYTES = 128
-
-
-class _Handle(ctypes.Structure):
-    _fields_ = (
-        ("size", ctypes.c_uint), ("kind", ctypes.c_int), ("data", ctypes.c_ubyte * _MOST_BYTES)
-    )  # fmt: skip
+from ssi.node.userland.rootfiles import identify
 
 
 class File(Record):
@@ -47,21 +37,6 @@ class File(Record):
     changed_ns: Natural
     writable: bool = False
     """The process has opened the file for writing."""
-
-
-def identify(path: str, *, follow: bool = True) -> str:
-    """Return the unique identity of a file; raises OSError. `follow`: of a link's target."""
-    handle, mount = _Handle(size=_MOST_BYTES), ctypes.c_int()
-    failed = LIBC.name_to_handle_at(
-        _AT_FDCWD,
-        os.fsencode(path),
-        ctypes.byref(handle),
-        ctypes.byref(mount),
-        _AT_SYMLINK_FOLLOW if follow else 0,
-    )
-    if failed:
-        raise OSError(ctypes.get_errno(), "no handle of a file", path)
-    return f"{handle.kind}:{bytes(handle.data[: handle.size]).hex()}"
 
 
 def _read_file(pid: int, name: str, *, writable: bool = False) -> File | None:

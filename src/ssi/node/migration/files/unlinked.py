@@ -26,9 +26,9 @@ from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.criu import BY_INODE
 from ssi.node.migration.criu.images import Fields, Image, edit, read
 from ssi.node.migration.criu.rewrite import FILE_ID, NAME, REGULAR, SIZE, copy_entry
-from ssi.node.migration.files.belongings import identify
 from ssi.node.migration.files.links import DELETED, find_link
 from ssi.node.userland.root import SYSROOT
+from ssi.node.userland.rootfiles import identify
 
 BY_HANDLE = "/.ssi-handle:"
 

@@ -234,12 +234,11 @@ class Arrivals:
         leads = spec.session == spec.pid
         group = LEADS if spec.group == spec.pid else spec.group
         parents = [spec.parent, *spec.ancestors]
-        session = spec.parent if leads else spec.session
-        above = await self._bodies.place(body, parents, session, group)
+        above = await self._bodies.place(body, parents, spec.session, group, leads=leads)
         if leads or above.is_for_visitors:
             rewrite.take_place(arrival.directory, spec.pid, spec.pid)
             return dataclasses.replace(arrival.program, session=True, group=LEADS)
-        if group != LEADS and session_of(above.pid) != session:
+        if group != LEADS and session_of(above.pid) != spec.session:
             # A stand-in keeps the session for which it was made, and the group is not there.
             group = group_of(above.pid)
         rewrite.take_place(
@@ -362,12 +361,12 @@ class Arrivals:
         owner, is_own = arrival.body, file.ghost == arrival.spec.ghost
         if not file.node or (owner is None and is_own):
             handle = FD_MASK  # this handle leads nowhere: EIO
-            opened = await self._device.open(handle, flags)
+            opened = await self._device.open(handle, flags, file.pipe)
         else:
             if owner is None or not is_own:
                 owner = self._bodies.link(file.ghost, file.node)
             handle = self._bodies.handle_of(owner, file.fd)
-            opened = await self._device.open(handle, flags)
+            opened = await self._device.open(handle, flags, file.pipe)
             self._bodies.count(handle)
         if not file.relay:
             return opened

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from ssi.common.nodes import MAX_NODE
 from ssi.common.wire import Message
+from ssi.node.base import features
 from ssi.node.migration.criu import rewrite
 from ssi.node.migration.criu.barrier import LONGEST_ANSWER, make_ghost
 from ssi.node.migration.criu.criu import CannotMove
@@ -38,6 +39,7 @@ from ssi.node.process.device import PATH, Device, duplicated, duplicated_socket
 from ssi.node.process.jobcontrol import list_people
 from ssi.node.process.lifecycle.body import Body, Phase
 from ssi.node.process.location import Locator
+from ssi.node.process.pipes import read_pipe
 
 STAYS = frozenset({FileType.TTY, FileType.FIFO, FileType.EXTERNAL})
 """Files of these types stay with the ghost, where the process was started."""
@@ -93,7 +95,8 @@ class Files:
             elif fd in halves:
                 image = path_of(directory, entry)
                 differs = await self._describe_half(pid, body, fd, found, image)
-            file = File(entry, self._locator.node, keeper, fd, flags, relay=fd in halves)
+            pipe = read_pipe(pid, fd, await asyncio.to_thread(os.stat, f"/proc/{pid}/fd/{fd}"))
+            file = File(entry, self._locator.node, keeper, fd, flags, relay=fd in halves, pipe=pipe)
             file = dataclasses.replace(file, **differs)
             if file.ghost == keeper and not file.process:
                 found.kept.append(fd)
@@ -205,6 +208,18 @@ def find_shared(pid: int) -> set[int]:
         if any(is_same(pid, fd, *other) for other in sharers[fd]) or positions.find_of(pid, fd):
             found.add(fd)
     return found
+
+
+def find_changes(pid: int) -> list[str]:
+    """Return what a move would take from the descriptors of a process."""
+    found: dict[int, str] = {}
+    with contextlib.suppress(OSError):  # the move itself refuses a process that has ended
+        if not features.PIPES:
+            found = dict.fromkeys(find_shared(pid), "shared, and this kernel lacks a feature")
+        opened = list_open(pid)
+        inodes = {fd: int(name[8:-1]) for fd, name in opened if name.startswith("socket:[")}
+        found |= dict.fromkeys(_find_halves(inodes), "a socket that could pass no more descriptors")
+    return [f"descriptor {fd} is {what}" for fd, what in sorted(found.items())]
 
 
 def _has_foreign_end(pid: int, fds: Sequence[int]) -> bool:

@@ -133,6 +133,8 @@ class Handover:
         """Return the parent of the process; 0 if neither the parent nor its stand-in is here."""
         parent = parent_of(departure.pid)
         above = self._locator.stand_ins.find(parent)
+        if above and above.is_substitute:
+            return above.stands_for
         is_visitor = above is None or above.is_for_visitors
         is_nobodys = departure.body and is_visitor and departure.plan.kind != Kind.PLACEHOLDER
         return 0 if is_nobodys else parent

@@ -14,6 +14,7 @@ from ssi.node.objects.connections.moving import NONE, Moving
 from ssi.node.process.descriptors import Descriptor
 from ssi.node.process.family import Child
 from ssi.node.process.lifecycle.ghost import Ghost
+from ssi.node.process.pipes import Pipe
 
 
 class File(Record):
@@ -33,6 +34,7 @@ class File(Record):
     """The file is a socket."""
     opened: Descriptor | None = None
     """Set for a file of the root whose position other processes share."""
+    pipe: Pipe | None = None
 
     def is_of(self, ghost: Ghost) -> bool:
         """Return whether the file leads to a descriptor of `ghost`."""

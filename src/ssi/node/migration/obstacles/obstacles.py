@@ -23,7 +23,6 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from ssi.common.wire import Value
 from ssi.node.base import features, marks
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.base.pids import RANGE
@@ -45,6 +44,7 @@ from ssi.node.migration.obstacles import (
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.devfs.inodes import DIRECTORY
 from ssi.node.objects.mount import CONTROL
+from ssi.node.process.confinement import Usual, find_confinements, find_usual
 from ssi.node.process.descriptors import SHARED_MEMORY, find_sharers, is_on_root, list_open
 from ssi.node.process.device import duplicated_socket
 from ssi.node.process.foreign import Foreign
@@ -53,7 +53,7 @@ from ssi.node.process.inquiries import Inquiry, Reply
 from ssi.node.process.location import Locator
 from ssi.node.process.pins import BY_ONNODE, find_pin
 from ssi.node.process.signals import may_send
-from ssi.node.userland.root import DATA, SYSROOT, USERLAND
+from ssi.node.userland.root import DATA, SYSROOT
 
 STILL_S = 5
 """An inspection that has used no CPU time for so long waits for the root."""
@@ -63,10 +63,6 @@ MAX_INSPECTIONS = 10
 LOOKS, LOOK_AGAIN_S = 4, 0.3
 """ssid refuses a process after so many looks, so far apart. An obstacle may pass: each call of
 libssi, for example, opens a Unix socket for a moment."""
-NAMESPACES = {
-    "mnt": "mount", "net": "network", "user": "user", "pid": "PID", "pid_for_children": "PID",
-    "ipc": "IPC", "uts": "UTS",
-}  # fmt: skip
 DEVICES = re.compile(r"/dev/(null|zero|full|random|urandom|ssi|console|tty\w*|pts/\d+)")
 STREAMS = f"{DIRECTORY}/.stream"
 """The prefix of the local names of other nodes' pipes (ssi.node.objects.devfs.streams)."""
@@ -89,16 +85,6 @@ _KERNEL_THREAD = 0x200000
 _ELF_32 = b"\x7fELF\x01"
 _SENT_NONE = re.compile(r"scm_fds:\s*0$", re.MULTILINE)
 _FOR_THE_TERMINAL = {21: "SIGTTIN", 22: "SIGTTOU"}
-
-
-class Usual(Value):
-    """The properties common to all processes of the userland; a process that differs stays."""
-
-    namespaces: Mapping[str, Collection[int]]
-    """The inodes of their namespaces, by names as in NAMESPACES."""
-    filters: int = 1
-    tracer: int = 0
-    """The CRIU that has frozen the process."""
 
 
 class ListObstacles(Inquiry, kind="obstacles"):
@@ -150,12 +136,7 @@ class Obstacles:
     def _inspect(self, pid: int, tracer: int, *, to_leave: bool) -> list[str]:
         if pid < RANGE or has_flag(pid, _KERNEL_THREAD):
             return [f"the process belongs to node{self._locator.node} alone"]
-        own = {name: {_inode(f"/proc/self/ns/{name}")} for name in NAMESPACES}
-        mounts = {USERLAND.stat().st_ino}
-        for visitor in self._locator.stand_ins.pids:
-            with contextlib.suppress(OSError):
-                mounts.add(_inode(f"/proc/{visitor}/ns/mnt"))
-        usual = Usual({**own, "mnt": mounts}, tracer=tracer)
+        usual = find_usual(self._locator.stand_ins.visitors, tracer)
         if not to_leave:
             return list_obstacles(pid, usual, to_leave=False)
         return list_obstacles(pid, usual, self._find_ties)
@@ -239,7 +220,7 @@ def list_obstacles(
 
 
 def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
-    found = [*_find_surroundings(pid, usual), *_find_states(pid, usual)]
+    found = [*find_confinements(pid, usual), *_find_states(pid, usual)]
     if _inode(f"/proc/{pid}/ns/mnt") in usual.namespaces["mnt"] and _root_of(pid) == "/":
         # Otherwise the paths of the process mean other files to ssid.
         found += [*_find_directory(pid), *_find_descriptors(pid, to_leave=to_leave)]
@@ -252,14 +233,6 @@ def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
 
 def _inode(path: str) -> int:
     return Path(path).stat().st_ino
-
-
-def _find_surroundings(pid: int, usual: Usual) -> Iterator[str]:
-    for name, inodes in usual.namespaces.items():
-        if _inode(f"/proc/{pid}/ns/{name}") not in inodes:
-            yield f"the process is in a {NAMESPACES[name]} namespace of its own"
-    if (root := _root_of(pid)) != "/":
-        yield f"the process is in a chroot: {root}"
 
 
 def _root_of(pid: int) -> str:
@@ -277,6 +250,8 @@ def _find_directory(pid: int) -> Iterator[str]:
 
 def _moves_along(link: Path, status: os.stat_result) -> bool:
     """Return whether a file that a process has is the same, or not needed, on another node."""
+    if stat.S_ISDIR(status.st_mode) and status.st_dev == SYSROOT.stat().st_dev:
+        os.access(f"{link}/..", os.F_OK)  # makes the kernel follow another node's rename
     # If another node has removed or renamed the file, the first lookup tells this node so.
     return any(_is_everywhere(os.readlink(link), status) for _ in range(2))
 
@@ -322,8 +297,6 @@ def _find_states(pid: int, usual: Usual) -> Iterator[str]:
     if fields.get("Tracing") != ["0"]:
         for traced in _find_traced(pid):
             yield f"the process traces process {traced}"
-    if int(fields["Seccomp"][0]) == 1 or int(fields["Seccomp_filters"][0]) > usual.filters:
-        yield "the process has a seccomp filter of its own"
     with Path(f"/proc/{pid}/exe").open("rb") as program:
         if program.read(len(_ELF_32)) == _ELF_32:
             yield "the process is a 32-bit program"

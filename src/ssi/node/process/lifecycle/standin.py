@@ -30,12 +30,15 @@ class Phase(enum.Enum):
 
 @dataclass(frozen=True, eq=False, repr=False)
 class StandIn(Entry):
-    """ssid's record of one stand-in. The ID is the PID, or VISITORS and `devices`."""
+    """ssid's record of one stand-in.
+
+    The ID is the PID; VISITORS and `devices`; or for a substitute, a taken PID and its session.
+    """
 
     SAVED = ("pid", "devices", "leads", "parent")
 
     pid: int
-    """0 until a visitors' stand-in exists."""
+    """0 until a visitors' stand-in or a substitute exists."""
     devices: int
     """The node whose /dev the stand-in's children have."""
     leads: bool
@@ -71,6 +74,15 @@ class StandIn(Entry):
         return self.id.startswith(VISITORS)
 
     @property
+    def is_substitute(self) -> bool:
+        return "." in self.id and not self.is_for_visitors
+
+    @property
+    def stands_for(self) -> int:
+        """The PID that the stand-in's children take for their parent's; 0 for none."""
+        return 0 if self.is_for_visitors else int(self.id.partition(".")[0])
+
+    @property
     def job(self) -> str:
         """The stand-in's key in its parent."""
         return f"standin.{self.id}"
@@ -87,7 +99,8 @@ class StandIn(Entry):
             return replace(self, phase=Phase.ENDING).do(Do.END)
         if self.users or self.linger:
             return self
-        linger = Poll(0, LINGER_S)
+        # A substitute keeps a number in use that its process may need here.
+        linger = Poll(0, 0.0 if self.is_substitute else LINGER_S)
         return replace(self, linger=linger).do(linger)
 
 
@@ -97,7 +110,7 @@ def on_place(one: StandIn, above: StandIn) -> StandIn:
 
 
 def on_connect(one: StandIn, pid: int) -> StandIn:
-    """The stand-in has reported its children. Only a visitors' stand-in learns its PID thus."""
+    """The stand-in has reported its children. A stand-in with any PID learns it thus."""
     return replace(one, pid=one.pid or pid, phase=Phase.LIVES)
 
 

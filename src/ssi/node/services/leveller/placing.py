@@ -101,8 +101,13 @@ class Placing:
         self._begun: set[int] = set()
         self._tasks = Tasks()
 
-    def choose(self, pid: int, loads: Mapping[int, Load]) -> tuple[int, Load]:
-        """Return the node among `loads` where `pid` begins its program, and the load here."""
+    def choose(
+        self, pid: int, loads: Mapping[int, Load], *, elsewhere: bool = False
+    ) -> tuple[int, Load]:
+        """Return the node among `loads` where `pid` begins its program, and the load here.
+
+        With `elsewhere`, this node counts as full.
+        """
         own, meter = self._locator.node, self._loads.meter
         meter.glance(self._locator.hidden)
         try:
@@ -117,7 +122,9 @@ class Placing:
         # The home of a parent, group or session can have no stand-in with that PID.
         homes = {origin_of(one) for one in (parent, *leaders)}
         possible = {node: load for node, load in loads.items() if node not in homes}
-        return choose_node({**possible, own: here}, own, queue), here
+        return choose_node(
+            {**possible, own: here}, own, LONGEST_QUEUE if elsewhere else queue
+        ), here
 
     def _list_rivals(self, pid: int, parent: int) -> list[Process]:
         """Return the processes beside which `pid` would run.

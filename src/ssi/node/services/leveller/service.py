@@ -28,6 +28,7 @@ from ssi.node.cluster.ics.ics import Ics, Request
 from ssi.node.cluster.ics.server import Call
 from ssi.node.migration.criu import criu
 from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.move.descriptors import find_changes
 from ssi.node.migration.move.members import put_in_order
 from ssi.node.migration.obstacles.obstacles import LOOK_AGAIN_S, LOOKS, ask_about, check_right
 from ssi.node.migration.space import ProcessSpace
@@ -274,15 +275,15 @@ class Leveller:
             return False
 
     @contextlib.contextmanager
-    def place(self, inode: int, path: str, pid: int) -> Iterator[int]:
+    def place(self, inode: int, path: str, pid: int, *, elsewhere: bool = False) -> Iterator[int]:
         """Yield the node for the program that `pid` executes; its ghost lives within the block."""
         own = self._cluster.node
-        if Path(path).name in DISPATCHERS | SHELLS:
+        if Path(path).name in DISPATCHERS | SHELLS or inode in self._placing.programs.local:
             self._placing.programs.keep(inode)
             yield own
             return
         loads = self._list_allowed()
-        node, here = self._placing.choose(pid, loads)
+        node, here = self._placing.choose(pid, loads, elsewhere=elsewhere)
         if node != own:
             why = explain_move(Cause.BALANCE, own, here, loads[node])
             self._tasks.spawn(self._send_began(node, pid, why))
@@ -366,7 +367,7 @@ class Leveller:
         if is_dispatcher(pid):
             return [DISPATCHES]
         is_connected = await by_own_thread(lambda: self._space.connections.has_any(pid))
-        return [CONNECTED] if is_connected else []
+        return [CONNECTED] if is_connected else await by_own_thread(lambda: find_changes(pid))
 
     def _list_users(self) -> list[int]:
         hidden = self._space.locator.hidden

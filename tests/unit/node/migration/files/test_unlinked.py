@@ -12,7 +12,7 @@ import pytest
 from ssi.node.migration.criu.images import COMMON_MAGIC, Fields, Image
 from ssi.node.migration.criu.rewrite import FileType
 from ssi.node.migration.files import unlinked
-from ssi.node.migration.files.belongings import identify
+from ssi.node.userland.rootfiles import identify
 from support.children import standing
 
 OF_FILE = 1 << 6

@@ -17,8 +17,9 @@ import pytest
 from ssi.node.base.caller import Caller, read_caller
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.obstacles import obstacles, sharing
-from ssi.node.migration.obstacles.obstacles import NAMESPACES, Usual, check_right, list_obstacles
+from ssi.node.migration.obstacles.obstacles import check_right, list_obstacles
 from ssi.node.process import descriptors
+from ssi.node.process.confinement import NAMESPACES, Usual
 from ssi.node.process.holding import find_stop
 from ssi.testing import wait_until
 

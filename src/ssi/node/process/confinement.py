@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The namespaces, chroot and seccomp filters of a process, which no other node can give it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from ssi.common.wire import Value
+from ssi.node.base.marks import read_inherited
+from ssi.node.base.processes import join_masks, read_status
+from ssi.node.base.smallfiles import read_bytes
+from ssi.node.userland.root import USERLAND
+
+NAMESPACES = {
+    "mnt": "mount", "net": "network", "user": "user", "pid": "PID", "pid_for_children": "PID",
+    "ipc": "IPC", "uts": "UTS",
+}  # fmt: skip
+_SYS_ADMIN = 1 << 21
+_SECCOMP = rb"\nSeccomp:\t(\d)\nSeccomp_filters:\t(\d+)"
+
+
+class Usual(Value):
+    """The properties common to all processes of the userland; a process that differs stays."""
+
+    namespaces: Mapping[str, Collection[int]]
+    """The inodes of their namespaces, by names as in NAMESPACES."""
+    filters: int = 1
+    tracer: int = 0
+    """The CRIU that has frozen the process."""
+
+
+def _read_namespace(pid: int | str, name: str) -> int:
+    return os.stat(f"/proc/{pid}/ns/{name}").st_ino  # noqa: PTH116 - a Path would take as long
+
+
+def find_usual(visitors: Iterable[int], tracer: int = 0) -> Usual:
+    """Return this node's usual properties; each visitors' stand-in has a mount namespace."""
+    own = {name: {_read_namespace("self", name)} for name in NAMESPACES}
+    mounts = {USERLAND.stat().st_ino}
+    for pid in visitors:
+        with contextlib.suppress(OSError):
+            mounts.add(_read_namespace(pid, "mnt"))
+    return Usual({**own, "mnt": mounts}, tracer=tracer)
+
+
+def find_confinements(pid: int, usual: Usual) -> Iterator[str]:
+    """Yield each difference from the usual, as a sentence; raises OSError."""
+    for name, inodes in usual.namespaces.items():
+        try:
+            is_usual = _read_namespace(pid, name) in inodes
+        except FileNotFoundError:
+            if name != "pid_for_children":  # a new PID namespace has no link before its first child
+                raise
+            is_usual = False
+        if not is_usual:
+            yield f"the process is in a {NAMESPACES[name]} namespace of its own"
+    if (root := os.readlink(f"/proc/{pid}/root")) != "/":
+        yield f"the process is in a chroot: {root}"
+    found = re.search(_SECCOMP, read_bytes(f"/proc/{pid}/status"))
+    if not found or int(found[1]) == 1 or int(found[2]) > usual.filters:
+        yield "the process has a seccomp filter of its own"
+
+
+def find_for_start(pid: int, visitors: Iterable[int], *, is_asked: bool) -> Iterator[str]:
+    """Yield the confinements that a command would lose on another node; raises OSError.
+
+    A unit that may change its mounts, such as root's with PrivateTmp=, may also ask to leave them.
+    """
+    mark = read_inherited(pid) if is_asked else None
+    is_unit = mark and mark.service and not mark.sessions
+    if is_unit and join_masks(read_status(pid), "CapEff") & _SYS_ADMIN:
+        visitors = [pid]
+    return find_confinements(pid, find_usual(visitors))

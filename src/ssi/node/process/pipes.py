@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A descriptor of the remote device looks like a pipe, unless it stands for a device.
+
+ssid itself sees the device in any case (image/kernel/patches/cuse-as-pipe.patch).
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import stat
+import struct
+
+from ssi.common.wire import Natural, Record
+from ssi.node.base import features
+from ssi.node.base.smallfiles import closing_fd, read_record
+
+_AS_PIPE = 0x40205302
+_SHOWN = re.compile(r"^as-pipe:\t(.*)$", re.MULTILINE)
+
+
+class Pipe(Record):
+    """What `fstat` shows of a pipe."""
+
+    inode: Natural
+    device: Natural
+    uid: Natural
+    gid: Natural
+
+
+def read_pipe(pid: int, fd: int, status: os.stat_result) -> Pipe | None:
+    """Return how a process's descriptor is to look on another node; raises OSError."""
+    if not stat.S_ISCHR(status.st_mode):
+        return Pipe(status.st_ino, status.st_dev, status.st_uid, status.st_gid)
+    shown = _SHOWN.search(read_record(f"/proc/{pid}/fdinfo/{fd}"))
+    return Pipe(*map(int, shown[1].split())) if shown else None
+
+
+def show_as(fd: int, pipe: Pipe | None) -> int:
+    """Return a descriptor that replaces a new one of the remote device; raises OSError."""
+    if pipe is None or not features.PIPES:
+        return fd
+    shown = bytearray(struct.pack("=4Q", pipe.inode, pipe.device, pipe.uid, pipe.gid))
+    with closing_fd(fd):
+        return int(fcntl.ioctl(fd, _AS_PIPE, shown))

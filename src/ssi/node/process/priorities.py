@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The nice values and I/O priorities of a group or a user, whose processes may be on any node."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import errno
+import functools
+import os
+from collections.abc import Iterable, Iterator
+
+from ssi.common.wire import Word
+from ssi.node.base.caller import read_caller
+from ssi.node.base.pids import origin_of
+from ssi.node.cluster.ics.ics import Ics, Request
+from ssi.node.cluster.ics.server import Call
+from ssi.node.cluster.rpc import Rpc
+from ssi.node.process.attributes import LAYOUTS, Attempt, make_call
+from ssi.node.process.foreign import Foreign
+from ssi.node.process.inquiries import NOBODY, Reply, reply_to
+from ssi.node.process.jobcontrol import group_of, list_people
+from ssi.node.process.listener import CONTINUE, HeldCall, Judge, Verdict
+from ssi.node.process.location import Locator
+
+GROUP = {"getpriority": os.PRIO_PGRP, "setpriority": os.PRIO_PGRP, "ioprio_get": 2, "ioprio_set": 2}
+"""The first argument that names a group; the next number names a user."""
+
+
+class AttemptOnAll(Request[Reply], kind="attribute-all"):
+    """Make a call on each thread of a group, or of a user."""
+
+    attempt: Attempt
+    is_group: bool
+    who: Word
+
+
+def merge_replies(name: str, replies: Iterable[Reply]) -> Reply:
+    """Return any error, or else the most urgent priority, as the kernel does."""
+    found = [one for one in replies if one.error != errno.ESRCH]
+    sign = -1 if name == "ioprio_get" else 1
+    return max(
+        found, key=lambda one: (one.error, bool(one.result), sign * one.result), default=NOBODY
+    )
+
+
+def _has_own_numbers(thread: int) -> bool:
+    """Return whether a namespace gives a thread its own PIDs or user IDs."""
+    return any(
+        os.readlink(f"/proc/{thread}/ns/{name}") != os.readlink(f"/proc/self/ns/{name}")
+        for name in ("pid", "user")
+    )
+
+
+class Priorities:
+    """Judges these calls, and leaves the calls on one process to their earlier judges."""
+
+    def __init__(self, foreign: Foreign, rpc: Rpc, locator: Locator, ics: Ics) -> None:
+        self._rpc = rpc
+        self._locator = locator
+        for name in GROUP:
+            number = LAYOUTS[name].number
+            foreign.judges[number] = functools.partial(self._judge, name, foreign.judges[number])
+        ics.serve(AttemptOnAll.answered_by(self._answer))
+
+    async def _judge(self, name: str, judge_one: Judge, call: HeldCall) -> Verdict:
+        which, who, value = (argument % 2**32 for argument in call.arguments[:3])
+        if which not in {GROUP[name], GROUP[name] + 1}:
+            return await judge_one(call)
+        caller, is_group = read_caller(call.thread), which == GROUP[name]
+        if is_group:
+            who = who or os.getpgid(call.thread)
+        elif name != "ioprio_set":
+            who = who or caller.uids[0]
+        if (is_group and not origin_of(who)) or _has_own_numbers(call.thread):
+            return CONTINUE
+        attempt = Attempt(caller.pid, name, value, b"", takes=False, caller=caller)
+        request = AttemptOnAll(attempt, is_group, who)
+        replies = [await self._rpc.ask_or(node, request, NOBODY) for node in self._rpc.alive]
+        reply = merge_replies(name, replies)
+        return Verdict(error=reply.error) if reply.error else Verdict(reply.result)
+
+    async def _answer(self, request: AttemptOnAll, _: Call) -> Reply:
+        attempts = (dataclasses.replace(request.attempt, pid=one) for one in self._list(request))
+        replies = (reply_to(functools.partial(make_call, one)) for one in attempts)
+        return merge_replies(request.attempt.name, replies)
+
+    def _list(self, request: AttemptOnAll) -> Iterator[int]:
+        for pid in set(list_people()) - self._locator.hidden:
+            with contextlib.suppress(OSError):
+                if request.who == (group_of(pid) if request.is_group else read_caller(pid).uids[0]):
+                    yield from map(int, os.listdir(f"/proc/{pid}/task"))
