@@ -50,7 +50,7 @@ enum {
 	MAX_UNTAKEN = 128,
 	STARTS_MS = 1000,
 	PLACED = 3,	/* the index of the program's argv[0] in PLACE's argv: see ../lib/levelled.c */
-	DEATH_NOTICE = 64,	/* SIGRTMAX, by which the kernel tells that our parent has ended */
+	DEATH_NOTICE = 32,	/* tells that our parent has ended; the C library keeps programs from using it */
 };
 
 static struct local_frame frame;
@@ -248,6 +248,11 @@ static void take_signals(void)
 			report(GHOST_ORPHAN, 0, 0, NULL, 0);
 			continue;
 		}
+		/* Only the parent's thread that has started us has ended. */
+		if (info.ssi_signo == DEATH_NOTICE && (pid_t)info.ssi_pid == parent)
+			info.ssi_signo = hello.death_signal;
+		if (!info.ssi_signo)
+			continue;
 		if (is_fatal((int)info.ssi_signo))
 			raise_signal((int)info.ssi_signo);
 		if (info.ssi_signo == SIGCHLD && info.ssi_code > 0)

@@ -203,14 +203,36 @@ def test_no_write_to_a_deleted_file_is_lost(trio):
     assert bash(trio, script, "import mmap; mmap.mmap(3, 1)[0] += 1").split() == ["2", "3", "4"]
 
 
-def test_a_periodic_timer_with_an_unread_tick_goes_on(trio):
+def test_a_periodic_timer_keeps_its_unread_ticks(trio):
     script = """\
 import os, select, subprocess, time
 timer = os.timerfd_create(time.CLOCK_MONOTONIC)
 os.timerfd_settime(timer, initial=0.01, interval=0.01)
-select.select([timer], [], [])
+time.sleep(2)
 subprocess.run(["migrate", "2", str(os.getpid())], check=True)
-os.read(timer, 8)
-print(len(select.select([timer], [], [], 10)[0]))
+print(int.from_bytes(os.read(timer, 8), "little") > 190, len(select.select([timer], [], [], 10)[0]))
 """
-    assert trio.python(1, script) == "1\n"
+    assert trio.python(1, script) == "True 1\n"
+
+
+@pytest.mark.parametrize("way", ["onnode", "migrate"])
+def test_a_child_outlives_the_thread_that_has_started_it(trio, way):
+    script = """\
+import concurrent.futures, os, subprocess, sys, time
+def start():
+    words = ["onnode", "2"] * (sys.argv[1] == "onnode") + ["sh", "-c", "echo; read line"]
+    child = subprocess.Popen(words, stdin=-1, stdout=-1)
+    child.stdout.readline()
+    if sys.argv[1] == "migrate":
+        subprocess.run(["migrate", "2", str(child.pid)], check=True)
+        time.sleep(1)
+    return child
+with concurrent.futures.ThreadPoolExecutor() as pool:
+    child = pool.submit(start).result()
+while len(os.listdir("/proc/self/task")) > 1:
+    pass
+time.sleep(0.5)
+child.terminate()
+print(child.wait())
+"""
+    assert trio.python(1, script, way) == "-15\n"
