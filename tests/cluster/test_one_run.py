@@ -82,6 +82,7 @@ def test_bubblewrap(trio, user):
 
 
 def test_a_service_finds_its_directory_empty_after_a_crash(trio):
+    sh(trio, 1, "onall mkdir /run/node/once")  # as tmpfiles.d makes it
     serve(trio, "once")
     wait_until(lambda: ask_all(trio, "once") == ["node1"] * 3, "all nodes reach the service")
     trio.crash(1)

@@ -18,32 +18,36 @@ from ssi.node.userland.root import USERLAND, call_mount
 T = TypeVar("T")
 
 _CLONE_FS, _CLONE_NEWNS = 0x200, 0x20000
-_MS_BIND, _MS_SLAVE = 0x1000, 0x80000
+_MS_BIND, _MS_SLAVE, _MNT_DETACH = 0x1000, 0x80000, 2
 
 
-def _show_own_run() -> None:
-    """Cover /run with /run/node, for the calling thread alone; raises OSError."""
+def _show_one_run(*, own: bool) -> None:
+    """Hide the shared /run, or the node's own, from the calling thread; raises OSError."""
     if LIBC.unshare(_CLONE_NEWNS):
         raise OSError(ctypes.get_errno(), "copying the userland's mounts")
-    for source, target, flags in ("", "/", _MS_SLAVE), ("/run/node", "/run", _MS_BIND):
-        if number := call_mount(source, Path(target), "", flags, ""):
-            raise OSError(number, os.strerror(number), target)
+    number = call_mount("", Path("/"), "", _MS_SLAVE, "")
+    if not number and own:
+        number = call_mount("/run/node", Path("/run"), "", _MS_BIND, "")
+    elif not number and LIBC.umount2(b"/run/node", _MNT_DETACH):
+        number = ctypes.get_errno()
+    if number:
+        raise OSError(number, os.strerror(number), "/run/node")
 
 
-async def in_userland(work: Callable[[], T], *, own_run: bool = False) -> T:
+async def in_userland(work: Callable[[], T], *, own_run: bool | None = None) -> T:
     """Run `work` in a thread that has the userland's root, mounts and absolute links.
 
     The thread ends with the work. `work` must not read /proc, nor import a module.
-    With `own_run`, /run is the node's own.
+    `own_run` chooses one /run; programs see the names of both (run-per-node.patch).
     """
-    covers = own_run and bool(features.RUN)
+    covers = own_run is not None and bool(features.RUN)
 
     def enter() -> T:
         with closing_fd(os.open(USERLAND, os.O_RDONLY | os.O_CLOEXEC)) as space:
             if LIBC.unshare(_CLONE_FS) or LIBC.setns(space, _CLONE_NEWNS):
                 raise OSError(ctypes.get_errno(), "entering the userland")
         if covers:
-            _show_own_run()
+            _show_one_run(own=bool(own_run))
         return work()
 
     return await by_own_thread(enter)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import functools
 
 from ssi.node.base.marks import mark_process
 from ssi.node.process.supervision import Process, Supervisor
@@ -13,6 +14,7 @@ from ssi.node.services.units import execution, lifecycle
 from ssi.node.services.units.lifecycle import DOWN, Phase
 from ssi.node.services.units.notices import Notice, Notices
 from ssi.node.services.units.standing import Standing
+from ssi.node.userland.inside import in_userland
 
 PID_FILE_S = 0.05
 
@@ -47,7 +49,9 @@ class Follower:
         """Return the process that PIDFile= names, or that a forking service has left."""
         unit = self._standing.run.unit
         if unit.one("PIDFile"):
-            pid = await self._standing.in_its_view(lambda: execution.read_pid_file(unit))
+            read = functools.partial(execution.read_pid_file, unit)
+            # The file's directory may exist only in the other /run.
+            pid = await self._standing.in_its_view(read) or await in_userland(read)
             return await self._find(pid) if pid else None
         return await self._find() if unit.type == "forking" else None
 
