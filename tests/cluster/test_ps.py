@@ -46,7 +46,7 @@ def test_processes_of_all_nodes_and_each_once(trio: Cluster) -> None:
     wait_until(lambda: not table(trio).keys() & set(pids), "all have ended")
 
 
-OF_INIT = {f"{BIN}/agetty", f"{BIN}/busybox", "sshd:", "logger"}
+OF_INIT = {f"{BIN}/agetty", f"{BIN}/busybox", "sshd:", f"{BIN}/logger"}
 """Init starts these on each node: the console's login, the syslog, ssh and its logger."""
 
 
