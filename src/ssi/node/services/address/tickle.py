@@ -15,7 +15,8 @@ from collections.abc import Iterable
 from ssi.common.addresses import is_ipv6, pack
 from ssi.node.services.address.ports import PORTS
 
-_SEGMENT = struct.Struct(">HH8xHxxHxx")
+_SEGMENT = struct.Struct(">HH8xHxxHxx2x")
+"""With two bytes of data: Linux answers only two empty strays a second, and a move sends one."""
 _ACK = 0x5010
 """With the length of the head."""
 
