@@ -29,6 +29,7 @@ enum { LINE = 8192 };
 int Py_IsInitialized(void) __attribute__((weak)); // NOLINT
 #pragma weak __sysconf
 #pragma weak dlsym
+#pragma weak getauxval
 
 /* The CPUs of the cluster to which the process has bound itself. */
 static cpu_set_t chosen;
@@ -132,7 +133,8 @@ int sched_setaffinity(pid_t pid, size_t size, const cpu_set_t *mask)
 /* GNU parallel counts the CPUs in /sys, unless this variable describes them. */
 static void __attribute__((constructor)) tell_parallel(void)
 {
-	const char *path = (const char *)getauxval(AT_EXECFN), *name = path ? strrchr(path, '/') : NULL;
+	const char *path = getauxval ? (const char *)getauxval(AT_EXECFN) : NULL;
+	const char *name = path ? strrchr(path, '/') : NULL;
 	char text[CPU_SETSIZE * sizeof(PROCESSOR)], *end = text;
 
 	if (!name || strcmp(name, "/parallel"))
