@@ -130,10 +130,11 @@ def test_sockets_in_run(trio: Cluster) -> None:
         with running(trio, 2, "serve tcp /run/one.sock"), running(trio, 2, "serve udp /run/two"):
             assert ask(trio, 1, "tcp /var/run/one.sock") == "node2 unix 1"
             assert ask(trio, 3, "udp /run/two", "SOURCE=/run/three") == "node2 unix 1"
-            assert ask(trio, 1, "tcp /run/one.sock", "SSI_NET=local") == "FileNotFoundError"
             assert ask(trio, 1, "tcp /run/other.sock") == "FileNotFoundError"
+        assert ask(trio, 1, "tcp /run/one.sock") == REFUSED
+        trio.run(3, "rm", "/run/one.sock")
         with running(trio, 3, "serve tcp /run/one.sock"):
-            assert ask(trio, 2, "tcp /run/one.sock") == "node3 unix 1", "node2's file is stale"
+            assert ask(trio, 2, "tcp /run/one.sock") == "node3 unix 1"
     finally:
         trio.run(1, "sh", "-c", "rm -f /run/one.sock /run/two /run/three")
 

@@ -89,7 +89,7 @@ def test_a_service_is_controlled_from_any_node(trio: Cluster) -> None:
 def test_output_waits_for_a_syslog_that_starts_late(trio: Cluster) -> None:
     write_unit(trio, "soon.service", "Type=oneshot", "ExecStart=/bin/echo before the syslog")
     trio.node(1).wait_until("test", "-S", "/dev/log")
-    late = "mv /run/syslog /run/late; systemctl start soon; sleep 1; mv /run/late /run/syslog"
+    late = "cd /run/node; mv syslog late; systemctl start soon; sleep 1; mv late syslog"
     trio.run(1, "sh", "-c", late)
     wait_logged(trio, "soon", "soon: before the syslog")
 
