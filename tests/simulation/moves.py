@@ -237,7 +237,7 @@ class Moves:
         body = bodies.make(arrival.spec.ghost, arrival.spec.home, Phase.ARRIVING)
         if is_free:
             arrival.body = body = bodies.expect(body)
-            await bodies.place(body, [PID - 1], PID - 1, 0)
+            await bodies.place(body, [PID - 1], PID - 1, 0, leads=False)
             await bodies.run_program(body, Program(["criu"], {}, pid=PID), {})
         else:
             stand_in = await stand_ins.prepare(PID, PID, PID - 1)
