@@ -172,7 +172,8 @@ def test_priorities_of_a_group_and_a_user_cover_all_nodes(trio):
     script = """
         mkfifo up; set -m
         setpriv --reuid 4321 onnode 2 sh -c 'sleep 100 & echo $!; wait' >up & read pid <up
-        renice -n 3 -g $! >&2; ps -o ni= $pid; renice -n 5 -u 4321 >&2; ps -o ni= $pid
+        show() { onnode 2 cut -d ' ' -f 19 /proc/$pid/stat; }
+        renice -n 3 -g $! >&2; show; renice -n 5 -u 4321 >&2; show
         ionice -c 3 -P $!; ionice -p $pid; kill -- -$!
     """
     assert bash(trio, f"chmod 755 .; {script}").split() == ["3", "5", "idle"]
