@@ -39,6 +39,12 @@ def arp_request(sender: bytes, wanted: str) -> bytes:
     return BROADCAST + sender + b"\x08\x06" + body + bytes(6) + socket.inet_aton(wanted)
 
 
+async def send(wire: socket.socket, data: bytes) -> None:
+    """Send `data`; the socket's buffer is full for as long as the switch gets no CPU."""
+    async with asyncio.timeout(DEADLINE_S):
+        await asyncio.get_running_loop().sock_sendall(wire, data)
+
+
 async def receive(wire: socket.socket, most: int = 70000) -> bytes:
     """Return the next frame on `wire`."""
     async with asyncio.timeout(DEADLINE_S):

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import os
 import random
 import select
@@ -35,6 +34,7 @@ from support.wires import (
     mac,
     receive,
     receive_exactly,
+    send,
     switched,
 )
 
@@ -46,14 +46,14 @@ def run(test: Coroutine[Any, Any, None]) -> None:
 async def barrier(wires: dict[int, socket.socket], sender: int, receiver: int) -> None:
     """Return when all that `sender` has sent to `receiver` until now has been dealt with."""
     token = os.urandom(8)
-    wires[sender].send(frame(mac(receiver), mac(sender), token))
+    await send(wires[sender], frame(mac(receiver), mac(sender), token))
     assert (await receive(wires[receiver]))[14:] == token
 
 
 def test_delivers_to_the_addressed_node_only() -> None:
     async def test() -> None:
         async with switched(1, 2, 3) as (_, wires):
-            wires[1].send(frame(mac(2), mac(1)))
+            await send(wires[1], frame(mac(2), mac(1)))
             assert await receive(wires[2]) == frame(mac(2), mac(1))
             await barrier(wires, 1, 3)
 
@@ -64,7 +64,7 @@ def test_carries_the_largest_frame() -> None:
     async def test() -> None:
         async with switched(1, 127) as (_, wires):
             largest = frame(mac(127), mac(1), os.urandom(65535))
-            wires[1].send(largest)
+            await send(wires[1], largest)
             assert await receive(wires[127]) == largest
 
     run(test())
@@ -75,7 +75,7 @@ def test_broadcast_and_multicast_reach_all_others(address: bytes) -> None:
     async def test() -> None:
         async with switched(1, 2, 3) as (_, wires):
             sent = frame(address, mac(1))
-            wires[1].send(sent)
+            await send(wires[1], sent)
             assert await receive(wires[2]) == await receive(wires[3]) == sent
             await barrier(wires, 2, 1)  # nothing came back to the sender before
 
@@ -86,7 +86,7 @@ def test_drops_frames_with_another_nodes_address_and_counts_them() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
             for sender in (mac(2), mac(3), BROADCAST, bytes(6), GATEWAY):
-                wires[1].send(frame(mac(2), sender, b"spoofed"))
+                await send(wires[1], frame(mac(2), sender, b"spoofed"))
             await barrier(wires, 1, 2)
             stats = (await switch.stats())[Port(PortKind.NODE, 1)]
             assert (stats.spoofed, stats.frames_in) == (5, 6)
@@ -98,7 +98,7 @@ def test_drops_frames_with_another_nodes_address_and_counts_them() -> None:
 def test_drops_what_is_no_frame(bad: bytes) -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
-            wires[1].send(bad)
+            await send(wires[1], bad)
             await barrier(wires, 1, 2)
             assert (await switch.stats())[Port(PortKind.NODE, 1)].malformed == 1
 
@@ -119,9 +119,7 @@ def test_a_receiver_that_does_not_read_costs_nobody_else() -> None:
         async with switched(1, 2, 3) as (switch, wires):
             big = frame(mac(2), mac(1), bytes(60000))
             for _ in range(500):  # 30 MB: more than all buffers on the way
-                # sock_sendall would wait for a switch that no longer reads; here it must not.
-                async with asyncio.timeout(DEADLINE_S):
-                    await asyncio.get_running_loop().sock_sendall(wires[1], big)
+                await send(wires[1], big)
             await barrier(wires, 1, 3)
             stats = (await switch.stats())[Port(PortKind.NODE, 2)]
             assert stats.full > 0
@@ -140,7 +138,7 @@ def test_what_was_held_for_a_slow_receiver_arrives_in_order() -> None:
         async with switched(1, 2) as (switch, wires):
             sent = 0
             while not (await switch.stats())[Port(PortKind.NODE, 2)].held:
-                wires[1].send(frame(mac(2), mac(1), sent.to_bytes(4, "big") + bytes(60000)))
+                await send(wires[1], frame(mac(2), mac(1), sent.to_bytes(4, "big") + bytes(60000)))
                 sent += 1
             for number in range(sent):
                 assert (await receive(wires[2]))[14:18] == number.to_bytes(4, "big")
@@ -157,13 +155,12 @@ def datagram(port: int, text: bytes, *, offset: int = 0) -> bytes:
 def test_the_frames_of_the_ring_go_ahead_of_a_flood() -> None:
     async def test() -> None:
         async with switched(1, 2, 3) as (switch, wires):
-            send = functools.partial(asyncio.get_running_loop().sock_sendall, wires[1])
             while not (await switch.stats())[Port(PortKind.NODE, 2)].full:
                 for _ in range(500):
-                    await send(datagram(5000, b"flood"))
+                    await send(wires[1], datagram(5000, b"flood"))
             urgent = [datagram(totem.PORT, b"token"), datagram(totem.PORT - 1, b"join")]
             for one in (datagram(totem.PORT, b"a later fragment", offset=1), *urgent):
-                await send(one)
+                await send(wires[1], one)
             await barrier(wires, 1, 3)
             for _ in range((await switch.stats())[Port(PortKind.NODE, 2)].frames_out):
                 assert (await receive(wires[2])).endswith(b"flood")
@@ -182,14 +179,14 @@ def test_multicasts_of_a_large_ring_wait_for_the_token_but_not_for_ever() -> Non
             waited = []
             for _ in range(3):  # a busy host may let the switch's timer run out first
                 for one in message, message, token:
-                    wires[1].send(one)
+                    await send(wires[1], one)
                 assert [await receive(wires[2]) for _ in range(3)] == [message, message, token]
                 waited.append(not select.select([wires[3]], [], [], 0)[0])
                 assert [await receive(wires[3]) for _ in range(2)] == [message, message]
             assert any(waited)
             await switch.detach(9)
-            wires[1].send(message)
-            wires[1].send(token)
+            await send(wires[1], message)
+            await send(wires[1], token)
             assert [await receive(wires[2]) for _ in range(2)] == [message, token]
             assert wires[3].recv(100) == message
 
@@ -200,8 +197,8 @@ def test_partition_cuts_and_heals() -> None:
     async def test() -> None:
         async with switched(1, 2, 3, 4) as (switch, wires):
             await switch.apply(Faults(groups=(frozenset({1, 2}),)))
-            wires[1].send(frame(mac(3), mac(1)))
-            wires[1].send(frame(BROADCAST, mac(1)))
+            await send(wires[1], frame(mac(3), mac(1)))
+            await send(wires[1], frame(BROADCAST, mac(1)))
             assert await receive(wires[2]) == frame(BROADCAST, mac(1))
             await barrier(wires, 4, 3)  # the rest is one group; nothing of node 1 came
             assert (await switch.stats())[Port(PortKind.NODE, 1)].faulted == 3
@@ -216,7 +213,7 @@ def test_drops_everything_at_100_percent_and_only_there() -> None:
         async with switched(1, 2, 3) as (switch, wires):
             await switch.apply(Faults().with_link((1, 2), drop_ppm=1_000_000))
             for _ in range(100):
-                wires[1].send(frame(mac(2), mac(1)))
+                await send(wires[1], frame(mac(2), mac(1)))
             await barrier(wires, 1, 3)
             await barrier(wires, 3, 2)
             assert (await switch.stats())[Port(PortKind.NODE, 1)].faulted == 100
@@ -232,7 +229,7 @@ def test_drops_about_as_much_as_asked_for() -> None:
             for _ in range(2000):
                 await loop.sock_sendall(wires[1], frame(mac(2), mac(1)))
             await switch.apply(Faults())
-            wires[1].send(frame(mac(2), mac(1), b"last"))
+            await send(wires[1], frame(mac(2), mac(1), b"last"))
             got = 0
             while (await receive(wires[2]))[14:] != b"last":
                 got += 1
@@ -248,7 +245,7 @@ def test_delay_keeps_the_order_of_a_pair_whatever_the_jitter() -> None:
             await switch.apply(Faults().with_link(ALL, delay_us=50_000, jitter_us=40_000))
             start = time.monotonic()
             for number in range(200):
-                wires[1].send(frame(mac(2), mac(1), bytes([number])))
+                await send(wires[1], frame(mac(2), mac(1), bytes([number])))
             got = [(await receive(wires[2]))[14] for _ in range(200)]
             assert got == list(range(200))
             assert time.monotonic() - start >= 0.010
@@ -261,7 +258,7 @@ def test_delay_is_as_long_as_asked_for_and_others_overtake() -> None:
         async with switched(1, 2, 3) as (switch, wires):
             await switch.apply(Faults().with_link((1, 2), delay_us=100_000))
             start = time.monotonic()
-            wires[1].send(frame(mac(2), mac(1), b"late"))
+            await send(wires[1], frame(mac(2), mac(1), b"late"))
             await barrier(wires, 3, 2)  # would see "late" if that came first
             assert await receive(wires[2]) == frame(mac(2), mac(1), b"late")
             assert time.monotonic() - start >= 0.1
@@ -272,11 +269,11 @@ def test_delay_is_as_long_as_asked_for_and_others_overtake() -> None:
 def test_reports_a_closed_port_after_its_last_frame() -> None:
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
-            wires[2].send(frame(mac(1), mac(2), b"unread by 1"))
+            await send(wires[2], frame(mac(1), mac(2), b"unread by 1"))
             # With the frame unread, closing makes the switch's next read fail before one succeeds.
             while not (await switch.stats())[Port(PortKind.NODE, 1)].frames_out:
                 pass
-            wires[1].send(frame(mac(2), mac(1), b"last words"))
+            await send(wires[1], frame(mac(2), mac(1), b"last words"))
             wires[1].close()
             assert await switch.wait_closed() == Port(PortKind.NODE, 1)
             assert (await receive(wires[2]))[14:] == b"last words"
@@ -349,7 +346,7 @@ def test_gateway_frames_take_the_nodes_own_uplink() -> None:
         async with switched(1, 2) as (switch, wires):
             with await plug_uplink(switch, 1) as one, await plug_uplink(switch, 2) as two:
                 for sent in (frame(GATEWAY, mac(1)), arp_request(mac(1), "192.168.50.254")):
-                    wires[1].send(sent)
+                    await send(wires[1], sent)
                     assert await receive_exactly(one, 4 + len(sent)) == framed(sent)
                 await barrier(wires, 1, 2)
                 with pytest.raises(BlockingIOError):
@@ -363,7 +360,7 @@ def test_other_arp_requests_and_broadcasts_stay_inside() -> None:
         async with switched(1, 2) as (switch, wires):
             with await plug_uplink(switch, 1) as uplink:
                 for sent in (arp_request(mac(1), "192.168.50.2"), frame(BROADCAST, mac(1))):
-                    wires[1].send(sent)
+                    await send(wires[1], sent)
                     assert await receive(wires[2]) == sent
                 with pytest.raises(BlockingIOError):
                     uplink.recv(1)
@@ -379,7 +376,7 @@ def test_uplink_frames_reach_their_node_only_however_they_are_cut() -> None:
                 for byte in framed(first, second, first):
                     await asyncio.get_running_loop().sock_sendall(uplink, bytes([byte]))
                 assert [await receive(wires[1]) for _ in range(3)] == [first, second, first]
-                uplink.send(framed(frame(mac(1), mac(2), b"spoofed"), first))
+                await send(uplink, framed(frame(mac(1), mac(2), b"spoofed"), first))
                 assert await receive(wires[1]) == first
                 await barrier(wires, 1, 2)
 
@@ -400,7 +397,7 @@ def test_many_large_frames_pass_an_uplink_both_ways() -> None:
                 assert [await receive(wires[1]) for _ in down] == down
                 await sending
                 for sent in (frame(GATEWAY, mac(1), each[14:]) for each in down):
-                    wires[1].send(sent)
+                    await send(wires[1], sent)
                     assert await receive_exactly(uplink, 4 + len(sent)) == framed(sent)
 
     run(test())
@@ -428,7 +425,9 @@ def test_what_was_held_for_a_slow_uplink_keeps_its_framing() -> None:
             with await plug_uplink(switch, 1) as uplink:
                 sent = 0
                 while (await switch.stats())[Port(PortKind.UPLINK, 1)].held < 5:
-                    wires[1].send(frame(GATEWAY, mac(1), sent.to_bytes(4, "big") + bytes(40000)))
+                    await send(
+                        wires[1], frame(GATEWAY, mac(1), sent.to_bytes(4, "big") + bytes(40000))
+                    )
                     sent += 1
                 for number in range(sent):
                     got = await receive_exactly(uplink, 4 + 40018)
@@ -443,7 +442,7 @@ def test_an_uplink_with_an_impossible_length_is_closed_and_reported(length: int)
     async def test() -> None:
         async with switched(1, 2) as (switch, wires):
             with await plug_uplink(switch, 1) as uplink:
-                uplink.send(length.to_bytes(4, "big") + b"x" * 20)
+                await send(uplink, length.to_bytes(4, "big") + b"x" * 20)
                 assert await switch.wait_closed() == Port(PortKind.UPLINK, 1)
                 with contextlib.suppress(ConnectionResetError):
                     assert await receive(uplink) == b""
@@ -502,8 +501,8 @@ def test_the_clusters_packets_take_its_own_way_out_and_no_others_do() -> None:
         async with switched(1, 2) as (switch, wires):
             await direct(switch, 1)
             with await plug_way(switch, 0) as way, await plug_uplink(switch, 2) as own:
-                wires[2].send(packet(CLUSTER_GATEWAY, mac(2), source="192.168.50.2"))
-                wires[2].send(frame(CLUSTER_GATEWAY, mac(2)))
+                await send(wires[2], packet(CLUSTER_GATEWAY, mac(2), source="192.168.50.2"))
+                await send(wires[2], frame(CLUSTER_GATEWAY, mac(2)))
                 await takes(way, wires[2], packet(CLUSTER_GATEWAY, mac(2)))
                 await takes(way, wires[2], packet(GATEWAY, mac(2)))
                 await takes(way, wires[2], arp_request(mac(2), HOST))
@@ -524,7 +523,7 @@ def test_each_address_of_the_cluster_has_its_way_out() -> None:
                 await takes(published, wires[1], packet(CLUSTER_GATEWAY, mac(1)))
                 await takes(way, wires[1], other)
                 await switch.route_address(None, 5)
-                wires[1].send(other)
+                await send(wires[1], other)
                 while not (await switch.stats())[Port(PortKind.NODE, 1)].spoofed:
                     pass
 
@@ -536,12 +535,12 @@ def test_what_comes_for_the_cluster_goes_to_its_director() -> None:
         async with switched(1, 2) as (switch, wires):
             with await plug_way(switch, 0) as way:
                 sent = [packet(mac(2), CLUSTER_GATEWAY), packet(BROADCAST, CLUSTER_GATEWAY)]
-                way.send(framed(*sent))
+                await send(way, framed(*sent))
                 while (await switch.stats())[Port(PortKind.CLUSTER, 0)].unknown < 2:
                     pass  # no node has claimed to be the director
                 for node in (1, 2):
                     await direct(switch, node)
-                    way.send(framed(*sent))
+                    await send(way, framed(*sent))
                     for each in sent:
                         assert await receive(wires[node]) == mac(node) + each[6:]
 
@@ -554,7 +553,7 @@ def test_the_clusters_gateway_answers_the_node_that_has_asked() -> None:
             await direct(switch, 1)
             with await plug_way(switch, 0) as way:
                 answer = mac(2) + CLUSTER_GATEWAY + b"\x08\x06" + bytes(28)
-                way.send(framed(answer))
+                await send(way, framed(answer))
                 assert await receive(wires[2]) == answer
 
     run(test())
@@ -566,7 +565,7 @@ def test_a_director_that_came_back_is_none() -> None:
             await direct(switch, 1)
             await switch.detach(1)
             with await switch.attach(1), await plug_way(switch, 0) as way:
-                way.send(framed(packet(mac(1), CLUSTER_GATEWAY)))
+                await send(way, framed(packet(mac(1), CLUSTER_GATEWAY)))
                 while not (await switch.stats())[Port(PortKind.CLUSTER, 0)].unknown:
                     pass
 
@@ -602,7 +601,7 @@ def test_only_answers_reach_the_hosts_own_udp_ports() -> None:
                     mac(1), CLUSTER_GATEWAY, source=HOST, target=ADDRESS, protocol=UDP,
                     ports=(4000, 53),
                 )  # fmt: skip
-                published.send(framed(question))
+                await send(published, framed(question))
                 assert await receive(wires[1]) == question
                 await takes(published, wires[1], answer)
 
