@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from support.clusters import run_in_ramdisk
+from support.clusters import FIND_DAEMON, run_in_ramdisk
 from support.families import move
 
 # The lease holds up the script's execution until the standard input ends.
@@ -129,3 +129,15 @@ def test_a_command_handles_a_signal_that_its_slow_ghost_has_received(trio):
         assert trio.run(3, "where_pid", pid) == "2\n"
         assert run_in_ramdisk(trio, 1, f"kill -TERM {pid}; kill -CONT {pid}").status == 0
         assert shell.communicate(timeout=60)[0] == b"7\n"
+
+
+@pytest.mark.short
+def test_many_first_commands_start_at_once(trio):
+    """Each start opens /dev/null in a thread of ssid, which needs a thread for the first lookup."""
+    trio.crash(2)
+    trio.boot(2)
+    script = "for i in $(seq 12); do onnode 2 echo $i </dev/null & done | wc -l"
+    hold = "kill -STOP $daemon; touch /sysroot/run/held; sleep 8; kill -CONT $daemon"
+    starts = trio.start(1, "sh", "-c", f"until rm /run/held; do sleep 0.1; done; {script}")
+    assert run_in_ramdisk(trio, 2, FIND_DAEMON + hold).status == 0
+    assert starts.communicate(timeout=60)[0] == b"12\n"

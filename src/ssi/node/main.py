@@ -83,7 +83,9 @@ def main() -> int:
     gc.freeze()
     gc.enable()
     with asyncio.Runner(loop_factory=Loop) as runner:
-        runner.get_loop().set_default_executor(ThreadPoolExecutor(initializer=raise_priority))
+        # No limit: a thread may wait for /dev or /proc, whose answer needs another thread.
+        threads = ThreadPoolExecutor(sys.maxsize, initializer=raise_priority)
+        runner.get_loop().set_default_executor(threads)
         runner.run(run(settings, log, corosync_fd, listener, restarted=restarted))
     return 0
 
