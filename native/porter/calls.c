@@ -219,8 +219,6 @@ void answer(struct call *call, int64_t result, const void *data, size_t length)
 {
 	end_worker(call);
 	call->result = result;
-	if (call->object && kinds[call->head.kind]->note)
-		kinds[call->head.kind]->note(call);
 	retire(call->own);
 	call->own = NULL;
 	call->end = NULL;

@@ -21,14 +21,6 @@ enum {
 	GET_UNDO = 21,			/* image/kernel/patches/sem-undo-sums.patch */
 };
 
-/* The SEM_UNDO adjustments of one process for one set. */
-struct adjustment {
-	struct adjustment *next;
-	int id;
-	uint32_t count;
-	int32_t values[];
-};
-
 /* A snapshot after its header: this structure, then messages or values, then answers. */
 struct about {
 	int32_t key;
@@ -282,83 +274,6 @@ static void end_process(struct call *call)
 		close_end(end);
 }
 
-/* -- SEM_UNDO adjustments ---------------------------------------------------------------------- */
-
-static void forget_adjustments(struct end *end)
-{
-	for (struct adjustment *one = end->more, *next; one; one = next) {
-		next = one->next;
-		free(one);
-	}
-	end->more = NULL;
-}
-
-/* Returns a process's adjustments for a set, or NULL. */
-static struct adjustment *find_adjustment(const struct end *end, int id)
-{
-	struct adjustment *one = end->more;
-
-	while (one && one->id != id)
-		one = one->next;
-	return one;
-}
-
-static struct adjustment *add_adjustment(struct end *end, int id)
-{
-	const size_t count = count_semaphores(id);
-	struct adjustment *one;
-
-	one = calloc(1, sizeof(*one) + count * sizeof(one->values[0]));
-	if (!one)
-		abort();
-	one->next = end->more;
-	one->id = id;
-	one->count = (uint32_t)count;
-	end->more = one;
-	return one;
-}
-
-static void note_undo(const struct call *call)
-{
-	const struct given given = read_given(call);
-	struct end *end = find_end(KIND_IPC, call->head.owner, given.caller.pid);
-	struct adjustment *one = end ? find_adjustment(end, id_of(call->object)) : NULL;
-	struct sembuf operation;
-
-	if (end && !one)
-		one = add_adjustment(end, id_of(call->object));
-	for (size_t at = 0; one && at + sizeof(operation) <= given.length; at += sizeof(operation)) {
-		memcpy(&operation, given.data + at, sizeof(operation));
-		if (operation.sem_flg & SEM_UNDO && operation.sem_num < one->count)
-			one->values[operation.sem_num] -= operation.sem_op;
-	}
-}
-
-/* Clears the adjustments after SETVAL or SETALL, as the kernel does. */
-static void forget_undo(const struct frame *head)
-{
-	for (const struct end *end = next_end(NULL, KIND_IPC); end; end = next_end(end, KIND_IPC)) {
-		struct adjustment *one = find_adjustment(end, id_of(head->end));
-
-		for (uint32_t i = 0; one && i < one->count; i++)
-			if (head->value == SETALL || head->size == i)
-				one->values[i] = 0;
-	}
-}
-
-static void note(struct call *call)
-{
-	const struct frame *head = &call->head;
-
-	if (call->result < 0)
-		return;
-	if (has_flag(call, SEM_UNDO, false))
-		note_undo(call);
-	if (head->operation == OPERATION_CONTROL && kind_of(head->end) == IPC_SEMAPHORES &&
-	    (head->value == SETVAL || head->value == SETALL))
-		forget_undo(head);
-}
-
 /* -- snapshots --------------------------------------------------------------------------------- */
 
 static void set_permissions(struct about *about, const struct ipc64_perm *from)
@@ -420,19 +335,25 @@ static bool save_queue(int id, struct about *about)
  * separately, after the values. */
 static bool save_undo(int id, struct about *about, struct value *values)
 {
+	static int32_t known[2 * MOST_SEMAPHORES];
+	const int32_t *its = known + about->count;
 	const size_t place = saved_length, size = about->count * sizeof(*values);
 
 	if (!save(values, size))
 		return false;
 	for (const struct end *end = next_end(NULL, KIND_IPC); end; end = next_end(end, KIND_IPC)) {
 		const struct undo undo = { .owner = end->owner, .pid = (uint32_t)end->number };
-		const struct adjustment *one = find_adjustment(end, id);
+		bool has_some = false;
 
-		if (!one)
+		if (syscall(SYS_semctl, id, end->holder, GET_UNDO, known))
+			return false;
+		for (uint32_t i = 0; i < about->count; i++) {
+			values[i].undo -= its[i];
+			has_some |= its[i] != 0;
+		}
+		if (!has_some)
 			continue;
-		for (uint32_t i = 0; i < one->count; i++)
-			values[i].undo -= one->values[i];
-		if (!save(&undo, sizeof(undo)) || !save(one->values, one->count * sizeof(one->values[0])))
+		if (!save(&undo, sizeof(undo)) || !save(its, about->count * sizeof(*its)))
 			return false;
 		about->undos++;
 	}
@@ -668,6 +589,5 @@ static void attempt(struct call *call)
 }
 
 const struct kind ipc_kind = {
-	.attempt = attempt, .forget = forget_adjustments, .has_no_owners = true, .note = note, .describe = describe,
-	.restore = restore, .discard = discard,
+	.attempt = attempt, .has_no_owners = true, .describe = describe, .restore = restore, .discard = discard,
 };

@@ -224,10 +224,7 @@ struct kind {
 	/* Cleans up after the porter has closed the ends of a dead node. */
 	void (*tidy)(void);
 
-	/* For objects that outlive this node: records a finished call, whose `data` is still the
-	 * caller's. */
-	void (*note)(struct call *call);
-	/* Writes an object's snapshot with save_name() and save(). */
+	/* For objects that outlive this node: writes an object's snapshot with save_name() and save(). */
 	enum saying (*describe)(uint64_t object);
 	/* Recreates an object from its snapshot, read from `from`. Consumes all of `from` if an
 	 * earlier ssid already had the object recreated. */

@@ -225,9 +225,12 @@ static bool is_asleep(const struct call *call)
 /*
  * The last call may have unblocked the workers of other calls. The object already lacks the
  * messages or counts that these workers took, so the snapshot must wait for their results.
+ * Returns whether a worker has reported.
  */
-static void settle(uint8_t kind, uint64_t object)
+static bool settle(uint8_t kind, uint64_t object)
 {
+	bool has_news = false;
+
 	for (struct call *call = calls; call; call = call->next)
 		for (int waited = 0; waited < SETTLE_MS && is_about(call, kind, object) && call->state == CALL_WAITS &&
 		     (call->worker || (call->end && call->end->holder)) && !is_asleep(call); waited += HEAR_MS) {
@@ -239,7 +242,9 @@ static void settle(uint8_t kind, uint64_t object)
 				on_worker(call);
 			else
 				on_holder(call->end, POLLIN);
+			has_news = true;
 		}
+	return has_news;
 }
 
 static bool is_told(const struct call *call)
@@ -254,9 +259,9 @@ static void send_done_to(uint8_t kind, uint64_t object)
 
 	for (const struct call *call = calls; call; call = call->next)
 		wanted |= call->state == CALL_DONE && is_about(call, kind, object) && is_told(call);
-	if (wanted) {
-		settle(kind, object);
+	while (wanted) {
 		kept = describe(kind, object);
+		wanted = settle(kind, object);
 	}
 	for (struct call *call = calls; call; call = call->next)
 		if (call->state == CALL_DONE && is_about(call, kind, object))

@@ -154,6 +154,18 @@ def test_the_semaphores_node_dies(trio: Cluster, key: int) -> None:
         two.do("rmid", SEMAPHORES, given)
 
 
+def test_an_adjustment_that_the_home_has_cleared_stays_cleared(trio, key):
+    with using(trio, 3, 1, 2) as [home, one, two]:
+        given = home.do("semget", key, 2)
+        home.do("setall", given, [1, 1])
+        one.lock(given, 0).result()
+        home.do("setall", given, [5, 1])
+        two.do("semop", given, [[1, 1, 0]])
+        trio.crash(3)
+        assert two.do("getall", given, 2) == [5, 2]
+        two.do("rmid", SEMAPHORES, given)
+
+
 @pytest.mark.slow
 def test_one_home_after_the_other_dies(trio: Cluster, key: int) -> None:
     with using(trio, 3) as [third]:
