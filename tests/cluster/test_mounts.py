@@ -246,6 +246,21 @@ def test_the_next_node_takes_a_disk_over_before_its_service(trio: Cluster) -> No
     assert sh(trio, 1, "ls /srv/held") == ""
 
 
+def test_a_disk_passes_a_node_that_cannot_mount_it(trio):
+    install_packages(trio, "e2fsprogs")
+    sh(trio, 1, "mkdir -p /srv/lacks; mkfs.ext4 -q /srv/lacks.img 8M")
+    sh(trio, 1, "onall -n 1,2 ln -s /srv/lacks.img /run/node/disk")
+    sh(trio, 1, "echo '/run/node/disk /srv/lacks ext4 loop,node=2:3:1' >/etc/fstab")
+    sh(trio, 2, "mount /srv/lacks; touch /srv/lacks/kept; sync")
+    trio.crash(2)
+    trio.node(1).wait_until("test", "-e", "/srv/lacks/kept")
+    assert "Read-only" in trio.try_run(3, "touch", "/srv/lacks/astray").err
+    sh(trio, 3, "ln -s /srv/lacks.img /run/node/disk")
+    sh(trio, 1, "umount /srv/lacks; mount /srv/lacks")
+    sh(trio, 3, "rm /srv/lacks/kept; umount /srv/lacks; : >/etc/fstab")
+    assert find_mounted(trio, "/srv/lacks") == []
+
+
 EXPORT = """\
 NFS_CORE_PARAM { Protocols = 4; }
 NFSV4 { Graceless = true; }

@@ -48,7 +48,9 @@ class Disk(Record):
     holder: Natural = 0
     boot: str = ""
     is_tried: bool = False
-    """Whether the holder has mounted the disk, or has failed to."""
+    """Whether the holder has mounted the disk."""
+    failed: Mapping[NodeNumber, str] = dataclasses.field(default_factory=dict)
+    """The boots that could not mount the disk, since the last `mount` of it."""
 
     def is_held(self, view: View) -> bool:
         """Return whether a living node may have the disk mounted."""
@@ -56,7 +58,8 @@ class Disk(Record):
 
     def assign(self, view: View) -> Disk:
         """Return the disk with a living holder, if there is one: the first in `nodes`."""
-        heirs = [node for node in self.nodes if view.state_of(node) in _STAYING]
+        staying = (node for node in self.nodes if view.state_of(node) in _STAYING)
+        heirs = [node for node in staying if self.failed.get(node) != view.boot_of(node)]
         if self.is_held(view) or not heirs:
             return self
         boot = view.boot_of(heirs[0])
@@ -139,11 +142,15 @@ class AssignDisks(Operation[Mounts], kind="assign-disks"):
 
 
 class TriedDisk(Operation[Mounts], kind="tried-disk"):
-    """The holder has mounted a disk, or has failed to."""
+    """The holder has mounted a disk, or has failed to and gives it up."""
 
     disk: Disk
+    has_failed: bool = False
 
     def apply(self, now: Mounts, _: View) -> Mounts:
         tried = dataclasses.replace(self.disk, is_tried=True)
+        if self.has_failed:
+            failed = {**self.disk.failed, self.disk.holder: self.disk.boot}
+            tried = dataclasses.replace(self.disk, holder=0, boot="", failed=failed)
         disks = tuple(tried if one == self.disk else one for one in now.disks)
         return dataclasses.replace(now, disks=disks)

@@ -23,6 +23,9 @@ _SUPERBLOCK = 65536
 _MAGIC = bytes.fromhex("01161970")
 _PROTOCOL, _UUID = slice(96, 160), slice(256, 272)  # struct gfs2_sb
 
+COVER = "missing-disk"
+"""The source of the empty mount that a node has in place of a disk."""
+
 
 class Mounted(Value):
     """A line of mountinfo."""
@@ -33,6 +36,7 @@ class Mounted(Value):
     peers: str
     """The group of mounts to which a mount below this one propagates; empty if there is none."""
     device: str
+    is_cover: bool = False
 
 
 def parse_mountinfo(text: str) -> list[Mounted]:
@@ -41,7 +45,8 @@ def parse_mountinfo(text: str) -> list[Mounted]:
     for line in text.split("\n")[:-1]:
         fields = line.partition(" - ")[0].split(" ")
         peers = "".join(field for field in fields[6:] if field.startswith("shared:"))
-        found.append(Mounted(int(fields[0]), int(fields[1]), unescape(fields[4]), peers, fields[2]))
+        target, is_cover = unescape(fields[4]), f" - tmpfs {COVER} " in line
+        found.append(Mounted(int(fields[0]), int(fields[1]), target, peers, fields[2], is_cover))
     return found
 
 

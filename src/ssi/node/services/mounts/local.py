@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 
 from ssi.common import wire
-from ssi.common.errors import SsiError
+from ssi.common.errors import SsiError, TimedOut
 from ssi.common.tools import OWN_PATH
 from ssi.node.base.smallfiles import replace_file
 from ssi.node.base.waiting import by_own_thread
@@ -54,7 +54,7 @@ class LocalMounts:
         try:
             # Not a plain timeout, which would wait for a program that no signal ends.
             if not (await asyncio.wait([running], timeout=timeout_s))[0]:
-                raise SsiError(f"{argv[0]} has not ended within {timeout_s:.0f} s")
+                raise TimedOut(f"{argv[0]} has not ended within {timeout_s:.0f} s")
             status = running.result()
         except OSError as error:
             raise SsiError(f"{error.filename}: {error.strerror}") from error
@@ -75,8 +75,21 @@ class LocalMounts:
         return kernel.read_mounts(self._launcher.pid)
 
     async def is_mounted(self, target: str) -> bool:
-        """Return whether anything is mounted on `target`."""
-        return any(one.target == target for one in await self.read())
+        """Return whether anything but a cover is mounted on `target`."""
+        return any(one.target == target and not one.is_cover for one in await self.read())
+
+    async def cover(self, target: str) -> None:
+        """Keep services from writing to the root, where they expect a disk; raises nothing."""
+        try:
+            await self.mount(Mount(kernel.COVER, target, "tmpfs", "ro,mode=0"))
+        except SsiError as error:
+            logger.warning("%s stays writable without its disk: %s", target, error)
+
+    async def uncover(self, target: str) -> None:
+        """Remove a cover, if there is one and no other mount hides it."""
+        for top in [one for one in await self.read() if one.target == target][-1:]:
+            if top.is_cover:
+                await self.run("umount", "--lazy", target)
 
     async def identify(self, mount: Mount) -> Mount | None:
         """Return a mount of a cluster's disk by its UUID, as devices' names differ by node."""

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from ssi.common.errors import SsiError
+from ssi.common.errors import SsiError, TimedOut
 from ssi.node.base.health import auto_restart
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
@@ -167,11 +167,18 @@ class MountService:
     async def _mount_disk(self, disk: Disk) -> None:
         try:
             if not await self.local.is_mounted(disk.mount.target):
+                await self.local.uncover(disk.mount.target)
                 if disk.checks:
                     await self.local.check(disk.mount)
                 await self.local.mount(disk.mount)
-        finally:
-            await self._cluster.commit(TriedDisk(disk), timeout_s=FOREVER_S)
+        except SsiError as error:
+            # A program that has not ended may still use the disk, so this node keeps it.
+            is_free = not isinstance(error, TimedOut)
+            if is_free and not disk.mount.has("nofail"):
+                await self.local.cover(disk.mount.target)
+            await self._cluster.commit(TriedDisk(disk, is_free), timeout_s=FOREVER_S)
+            raise
+        await self._cluster.commit(TriedDisk(disk), timeout_s=FOREVER_S)
 
     async def _take_disks(self) -> None:
         """Mount the disks that come to this node from dead nodes. The caller holds the turn."""
@@ -195,6 +202,9 @@ class MountService:
             async with self.local.turn:
                 followed = (await cluster.wait_known()).mounts
                 await self._take_disks()
+                for one in await self.local.read():
+                    if one.is_cover and not cluster.state.mounts.find_disk(one.target):
+                        await self.local.uncover(one.target)
                 await self.local.follow(followed)
             while (now := cluster.state).mounts == followed:
                 if now.mounts.is_due(now.view, cluster.node):
