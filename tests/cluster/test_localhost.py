@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import subprocess
 from collections.abc import Iterator
 
@@ -130,6 +131,7 @@ def test_sockets_in_run(trio: Cluster) -> None:
         with running(trio, 2, "serve tcp /run/one.sock"), running(trio, 2, "serve udp /run/two"):
             assert ask(trio, 1, "tcp /var/run/one.sock") == "node2 unix 1"
             assert ask(trio, 3, "udp /run/two", "SOURCE=/run/three") == "node2 unix 1"
+            assert ask(trio, 1, "tcp /run/one.sock", "SSI_NET=local") == "FileNotFoundError"
             assert ask(trio, 1, "tcp /run/other.sock") == "FileNotFoundError"
         assert ask(trio, 1, "tcp /run/one.sock") == REFUSED
         trio.run(3, "rm", "/run/one.sock")
@@ -192,3 +194,30 @@ def test_localhost_outlives_daemons_but_not_the_servers_node(trio: Cluster) -> N
 def test_a_half_closed_connection_lasts(trio: Cluster) -> None:
     said = trio.try_run(2, "python3", "-c", LATE, CLUSTER_ADDRESS, timeout_s=240)
     assert said.out == "10000000\n", said
+
+
+LISTENS_A_LOT = """\
+import concurrent.futures, resource, socket
+resource.setrlimit(resource.RLIMIT_NOFILE, (2000, 2000))
+def listen(port):
+    return socket.create_server(("127.0.0.1", port))
+servers = [*concurrent.futures.ThreadPoolExecutor(50).map(listen, range(21000, 20020, -1))]
+try:
+    for port in range(20020, 19990, -1):
+        servers.append(listen(port))
+except OSError as error:
+    print(error.errno, end=" ")
+print(port + 1, flush=True)
+input()
+"""
+
+
+def test_a_port_that_other_nodes_would_not_reach_is_refused(trio):
+    server = trio.start(2, "python3", "-c", LISTENS_A_LOT)
+    *errors, last = map(int, server.stdout.readline().split())
+    try:
+        assert errors == [errno.ENOBUFS]
+        for port in 21000, last:
+            trio.run(1, "bash", "-c", f": </dev/tcp/127.0.0.1/{port}")
+    finally:
+        server.communicate(b"\n")

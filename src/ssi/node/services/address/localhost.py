@@ -28,7 +28,7 @@ MOVING = 255
 
 _HEAD = struct.Struct("=III12s")
 _COUNTS = struct.Struct("=QQ")
-_REPORTED = 0x4C70
+_REPORTED, _FULL = 0x4C70, 0x4C71
 
 
 def choose_servers(state: State, own: int, address: str) -> Iterator[tuple[Port, int]]:
@@ -85,9 +85,9 @@ class Localhost:
         changed, awaited = _COUNTS.unpack(os.read(self.fd, _COUNTS.size))
         return changed, awaited
 
-    def release(self, change: int) -> None:
-        """Let the servers up to this change return from listen() or bind()."""
-        fcntl.ioctl(self.fd, _REPORTED, change)
+    def release(self, change: int, *, is_full: bool) -> None:
+        """Let the servers up to this change return from listen() or bind(), or fail there."""
+        fcntl.ioctl(self.fd, _FULL if is_full else _REPORTED, change)
 
     def update(self, state: State) -> None:
         """Have the kernel's table and routes be as `state` says."""

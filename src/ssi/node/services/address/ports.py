@@ -21,6 +21,7 @@ from ssi.node.cluster.state.listeners import (
 from ssi.node.objects.connections import sockets
 
 _IPV6_ONLY = 11
+_UNPRIVILEGED = 1024
 
 PORTS = struct.Struct(">HH")
 """The client's port and the port of the cluster address. A packed connection is the client's
@@ -46,11 +47,19 @@ def _merge(places: set[str]) -> list[str]:
 
 
 def merge_ports(now: Ports, before: Ports, frozen: Set[Port], most: int = MAX_PORTS) -> Ports:
-    """Return the lowest ports as they are `now`, but the `frozen` ones as they were `before`."""
-    return _group(sorted(
+    """Return the ports as they are `now`, but the `frozen` ones as they were `before`.
+
+    Beyond `most`, new ports are left out; only a privileged one displaces another.
+    """
+    found = sorted(
         (port, place) for place in {*now, *before}
         for port in {*now.get(place, ())} - frozen | {*before.get(place, ())} & frozen
-    )[:most])  # fmt: skip
+    )  # fmt: skip
+    if len(found) > most:
+        known = {port for some in before.values() for port in some}
+        found.sort(key=lambda one: (one[0].number >= _UNPRIVILEGED, one[0] not in known))
+        found = sorted(found[:most])
+    return _group(found)
 
 
 def _group(listed: Iterable[tuple[Port, str]]) -> Ports:

@@ -127,6 +127,8 @@ class ClusterAddress:
         self._connections = connections
         self._paths: Sequence[str] = ()
         self._proposed: Listening | None = None
+        self._excess = 0, 0
+        """How many ports, and sockets in /run, the last report has left out."""
         self._releases = Tasks()
         connections.on_listening = self._poll_now.set
         ics.serve(
@@ -227,12 +229,22 @@ class ClusterAddress:
             ports = find_ports(self._list_addresses())
         except OSError:
             return None  # the next round asks again
+        self._note_excess(sum(map(len, ports.values())), most)
         ports = merge_ports(ports, reported.ports, self._list_unsettled(), most)
         leaving = {port for its in moving.list_all() if not its.source for port in its.ports}
         parts = ports, tuple(sorted(leaving)[:most]), tuple(self._paths[: most // PORTS_PER_PATH])
         # An operation that is still on its way may undo what the state says.
         before, self._proposed = self._proposed or reported, Listening(node, boot, *parts)
         return None if reported == before == self._proposed else Listen(node, boot, *parts)
+
+    def _note_excess(self, ports: int, most: int) -> None:
+        excess = max(0, ports - most), max(0, len(self._paths) - most // PORTS_PER_PATH)
+        if any(excess) and not any(self._excess):
+            logger.warning(
+                "other nodes reach only %d of this node's ports, and %d sockets in its own /run",
+                most, most // PORTS_PER_PATH,
+            )  # fmt: skip
+        self._excess = excess
 
     async def _share_ports(self) -> None:
         """Report this node's servers, and wait until all nodes know them."""
@@ -246,7 +258,7 @@ class ClusterAddress:
         """Let new servers go on when their clients can reach them."""
         await self._share_ports()
         await self._ask_director(Balance())
-        localhost.release(change)
+        localhost.release(change, is_full=self._excess[0] > 0)
 
     async def _ask_director(self, request: Request[None]) -> None:
         if director := self._cluster.state.view.init_node:
