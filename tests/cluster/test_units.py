@@ -8,7 +8,7 @@ import json
 import pytest
 
 from ssi.testing import wait_until
-from support.clusters import Cluster, Result, answers, kill_daemon, started
+from support.clusters import Cluster, Result, answers, kill_daemon, run_in_ramdisk, started
 
 SLEEP = "ExecStart=/bin/sleep infinity"
 AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
@@ -281,6 +281,38 @@ def test_a_persistent_timer_makes_up_for_a_missed_time(trio: Cluster) -> None:
     must(trio, "start missed.timer")
     wait_until(lambda: not trio.try_run(3, "ls", "/tmp/missed").status, "the timer elapses")
     must(trio, "stop missed.timer")
+
+
+def test_a_timers_elapse_outlives_ssid(trio):
+    write_unit(trio, "owed.service", "Type=oneshot", "ExecStart=sh -c 'echo ran >>/tmp/owed'")
+    write_unit(trio, "owed.timer", "OnActiveSec=1")
+    run_in_ramdisk(trio, 1, "echo timer-elapsed >/run/ssi/public/fault")
+    must(trio, "start owed.timer")
+    wait_until(lambda: read(trio, "/tmp/owed"), "the service runs")
+    must(trio, "stop owed.timer")
+    assert read(trio, "/tmp/owed") == ["ran"]
+    assert trio.try_run(1, "test", "-e", "/run/ssi/fault").status == 1
+
+
+NAMES_ITS_HEIR = """\
+#!/usr/bin/python3
+import os, socket, subprocess, time
+words = "onnode", "3", "sh", "-c", "sleep infinity >/dev/null & echo $!"
+text = b"READY=1\\nMAINPID=" + subprocess.check_output(words)
+socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(text, os.environ["NOTIFY_SOCKET"])
+time.sleep(1000)
+"""
+
+
+@pytest.mark.parametrize("fault", ["", "unit-notice"])
+def test_a_notice_names_a_process_of_another_node(trio, fault):
+    trio.write_program("/root/heir", NAMES_ITS_HEIR)
+    write_unit(trio, "heir.service", "Type=notify", "ExecStart=/root/heir")
+    run_in_ramdisk(trio, 1, f"echo {fault} >/run/ssi/public/fault")
+    must(trio, "restart heir")
+    assert trio.run(2, "where_pid", show(trio, "heir", "MainPID")) == "3\n"
+    assert not trio.try_run(1, "cat", "/run/ssi/fault").out.strip()
+    must(trio, "stop heir")
 
 
 TRIES = """\

@@ -88,7 +88,7 @@ class Follower:
         else:
             self._standing.apply(lifecycle.on_main_ended, end.code)
 
-    def take_notice(self, notice: Notice) -> None:
+    async def take_notice(self, notice: Notice) -> None:
         """Take a message of sd_notify(3), if its sender may speak for this unit."""
         status, unit = self._standing.status, self._standing.run.unit
         lineage, access = self._standing.lineage, unit.one("NotifyAccess", "main")
@@ -96,7 +96,13 @@ class Follower:
         is_own = notice.pid in speakers or (access == "all" and notice.lineage == lineage)
         if status.phase in DOWN or not notice.pid or not is_own:
             return
-        if notice.heir_lineage == lineage and unit.all("ExecStart"):
-            self._set_main(notice.heir)
+        if notice.named and unit.all("ExecStart"):
+            heir = notice.heir if notice.heir_lineage == lineage else await self._find(notice.named)
+            if self._standing.status.main != status.main or self._standing.status.phase in DOWN:
+                return
+            if heir:
+                self._set_main(heir)
+            else:
+                self._standing.log(f"MAINPID={notice.named} is no process of the service")
         for key, value in notice.values.items():
             self._standing.apply(lifecycle.on_notice, key, value)

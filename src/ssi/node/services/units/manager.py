@@ -16,6 +16,7 @@ from typing import Annotated, Literal
 from ssi.common import wire
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
+from ssi.node.base import faults
 from ssi.node.base.smallfiles import PARTIAL
 from ssi.node.base.waiting import by_own_thread
 from ssi.node.cluster.cluster import Cluster
@@ -224,8 +225,9 @@ class Manager:
             lifecycle.is_main(one.run.unit, one.status) and not one.status.main
             for one in self._runners.values()
         ))  # fmt: skip
-        for runner in self._runners.values():
-            runner.follower.take_notice(notice)
+        faults.hit("unit-notice")
+        for runner in [*self._runners.values()]:
+            await runner.follower.take_notice(notice)
 
     # -- requests of systemctl ---------------------------------------------------------------------
 

@@ -10,12 +10,13 @@ import dataclasses
 import os
 import socket
 import struct
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from ssi.common.wire import Natural
 from ssi.node.base.marks import Mark, read_inherited
 from ssi.node.base.processes import find_start, is_ending
+from ssi.node.base.smallfiles import is_readable
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.waiting import close_by_thread, wait_readable
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -39,6 +40,8 @@ class Notice(Request[None], kind="unit-notice"):
     lineage: Natural = 0
     heir: Process = Process()
     heir_lineage: Natural = 0
+    named: Natural = 0
+    """The value of MAINPID=; `heir` is only a process of the sender's node."""
     once: str = dataclasses.field(default_factory=make_token)
 
 
@@ -58,12 +61,19 @@ def _describe(pid: int, text: str, here: int) -> tuple[int, Notice]:
     named = values.pop("MAINPID", "")[:9]
     main = int(named) if named.isdecimal() else 0
     sender, heir = _read_mark(pid), _read_mark(main)
-    notice = Notice(pid, values, sender.lineage if sender else 0)
+    notice = Notice(pid, values, sender.lineage if sender else 0, named=main)
     if heir and not is_ending(main):
         process = Process(main, find_start(main), node=here)
         notice = dataclasses.replace(notice, heir=process, heir_lineage=heir.lineage)
     mark = sender or heir  # a sender that names its successor may have ended
     return mark.node if mark and mark.service and mark.floats else here, notice
+
+
+def _peek(line: socket.socket, here: int) -> tuple[int, Notice]:
+    """Describe the first message. Only its credentials get room, and not its descriptors."""
+    room, flags = socket.CMSG_LEN(_CREDENTIALS.size), socket.MSG_PEEK | socket.MSG_DONTWAIT
+    data, [(_, _, credentials)], _, _ = line.recvmsg(_NOTICE_BYTES, room, flags)
+    return _describe(_CREDENTIALS.unpack(credentials)[0], data.decode(errors="replace"), here)
 
 
 class Notices:
@@ -111,9 +121,16 @@ class Notices:
 
     async def _deliver(self) -> None:
         async with self._in_order:
-            for node, notice in list(self._read()):
+            for _ in range(_AT_ONCE):
+                if not self._line or not is_readable(self._line.fileno()):
+                    return
+                # The message stays in the socket until its unit has it: ssid may be killed.
+                node, notice = _peek(self._line, self._rpc.node)
                 is_local = node == self._rpc.node
-                await (self._take(notice) if is_local else self._rpc.tell(node, notice))
+                try:
+                    await (self._take(notice) if is_local else self._rpc.tell(node, notice))
+                finally:
+                    self._remove(self._line)
 
     async def _answer_notice(self, notice: Notice, _: Call) -> None:
         if self._once.is_first(notice.once):
@@ -122,15 +139,9 @@ class Notices:
     async def _answer_send(self, _request: SendNotices, _: Call) -> None:
         await asyncio.shield(self._deliver())
 
-    def _read(self) -> Iterator[tuple[int, Notice]]:
-        flags = socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT
-        with contextlib.suppress(BlockingIOError):
-            for _ in range(_AT_ONCE if self._line else 0):
-                assert self._line
-                data, parts, _, _ = self._line.recvmsg(_NOTICE_BYTES, _CONTROL_BYTES, flags)
-                given = {kind: part for _, kind, part in parts}
-                pid = _CREDENTIALS.unpack(given[socket.SCM_CREDENTIALS])[0]
-                yield _describe(pid, data.decode(errors="replace"), self._rpc.node)
-                # sd_notify_barrier waits for this close. Another descriptor's close may block.
-                for fd in array.array("i", given.get(socket.SCM_RIGHTS, b"")):
-                    self._closing.spawn(close_by_thread(fd))
+    def _remove(self, line: socket.socket) -> None:
+        parts = line.recvmsg(1, _CONTROL_BYTES, socket.MSG_CMSG_CLOEXEC | socket.MSG_DONTWAIT)[1]
+        given = {kind: part for _, kind, part in parts}
+        # sd_notify_barrier waits for this close. Another descriptor's close may block.
+        for fd in array.array("i", given.get(socket.SCM_RIGHTS, b"")):
+            self._closing.spawn(close_by_thread(fd))

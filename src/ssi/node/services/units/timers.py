@@ -59,6 +59,8 @@ class Times(Record):
     active: float = 0.0
     inactive: float = 0.0
     """When the timer's service started last, and when it ended."""
+    owed: int = 0
+    """Between an elapse and its order: the least serial number that the order can have."""
 
 
 def find_elapse(

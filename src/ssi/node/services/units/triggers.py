@@ -14,6 +14,7 @@ from functools import partial
 
 from ssi.common.changes import Changes
 from ssi.common.errors import SsiError
+from ssi.node.base import faults
 from ssi.node.base.waiting import wait_readable
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.state.services import Verb
@@ -59,6 +60,13 @@ def _runs(cluster: Cluster, service: str) -> bool:
     )
 
 
+async def _start_once(cluster: Cluster, service: str, serial: int) -> None:
+    """Order a start, unless a killed ssid or a dead node has given an order from `serial` on."""
+    order = cluster.state.services.orders.get(service)
+    if not order or order.serial < serial:
+        await give(cluster, Verb.START, [service], is_manual=False)
+
+
 async def follow_timer(runner: Runner, cluster: Cluster) -> None:
     """Start the timer's service each time that the timer elapses, until cancelled."""
     unit, service = runner.run.unit, runner.run.unit.triggered
@@ -74,6 +82,14 @@ async def follow_timer(runner: Runner, cluster: Cluster) -> None:
         # The service has run before its timer started.
         times = await save(replace(times, active=times.began, inactive=times.began))
     while True:
+        if times.owed:
+            stamp = times.elapsed
+            try:
+                await _start_once(cluster, service, times.owed)
+            except (OSError, SsiError) as error:
+                runner.log(str(error))
+            await in_userland(partial(stamps.write_stamp, runner.name, stamp))
+            times = await save(replace(times, owed=0))
         if _runs(cluster, service):
             if times.active <= times.inactive:
                 times = await save(replace(times, active=time.time()))
@@ -88,9 +104,9 @@ async def follow_timer(runner: Runner, cluster: Cluster) -> None:
             await cluster.changes.wait_within(left_s, lambda: _runs(cluster, service))
             continue
         stamp = time.time()
-        times = await save(replace(times, elapsed=stamp, active=stamp))
-        await in_userland(partial(stamps.write_stamp, runner.name, stamp))
-        await give(cluster, Verb.START, [service], is_manual=False)
+        owed = cluster.state.services.serial + 1
+        times = await save(replace(times, elapsed=stamp, active=stamp, owed=owed))
+        faults.hit("timer-elapsed")
 
 
 async def follow_failures(runner: Runner, cluster: Cluster, changes: Changes) -> None:
