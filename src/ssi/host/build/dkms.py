@@ -46,7 +46,7 @@ SCRIPTS = {
 
 
 def _list_fixes() -> list[Path]:
-    own = "shm-device|sync-unlink|pinned-pages|decide-under-lock|one-device"
+    own = "shm-device|sync-unlink|pinned-pages|decide-under-lock|one-device|new-journals"
     wanted = f"/upstream/(gfs2|dlm)-|/gfs2-({own})"
     fixes = [one for one in read_patches() if re.search(wanted, str(one))]
     return [*fixes, IMAGE / "kernel/machine/gfs2-fifo-one-node.patch"]

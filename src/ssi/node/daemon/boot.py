@@ -33,7 +33,7 @@ from ssi.node.cluster.members import Members
 from ssi.node.objects.ipc.homes import claim_range as claim_identifiers
 from ssi.node.services.testbed.equipment import equip
 from ssi.node.userland import root
-from ssi.node.userland.journals import add_journals
+from ssi.node.userland.journals import add_journals, learn_journals
 from ssi.node.userland.launcher import check_program
 from ssi.node.userland.logs import kernellog
 
@@ -158,6 +158,15 @@ class Boot:
             self._host.send(Trouble(str(error)))
         else:
             self._host.send(JournalsAdded(wanted))
+
+    async def follow_journals(self) -> None:
+        """Learn the journal of each new machine: a warden tells only the node that adds it."""
+        members = None
+        while not self._settings.is_virtual:
+            while members == self._cluster.state.view.members:
+                await self._cluster.changes.wait()
+            members = self._cluster.state.view.members
+            await by_own_thread(learn_journals)
 
     async def _open(self, open_userland: Callable[[], Awaitable[None]]) -> None:
         self._report("mounted")

@@ -128,6 +128,7 @@ async def run(  # noqa: PLR0915 - only wiring
                     for service in (
                         forget_orphans(launcher), auto_restart("the root's log", rootlog.run),
                         auto_restart("tidying", boot.tidy),
+                        auto_restart("the journals", boot.follow_journals),
                         proc.run(), shared.run(), auto_restart("the leveller", leveller.run),
                         auto_restart("the cluster address", address.run),
                     ):  # fmt: skip

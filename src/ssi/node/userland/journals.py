@@ -75,8 +75,9 @@ def _add_alone(wanted: int) -> None:
         os.fsync(top)
 
 
-def _learn() -> None:
-    for path in GFS2.glob("*/new_journals"):  # a stock kernel lacks the file
+def learn_journals() -> None:
+    """Have this kernel read the list of journals again; may wait for the root."""
+    for path in GFS2.glob("*/new_journals"):  # an older DKMS package lacks the file
         path.write_text("1")
 
 
@@ -90,6 +91,6 @@ async def add_journals(wanted: int) -> None:
             await by_own_thread(lambda: _add_alone(wanted))
         finally:
             await run("umount", os.fspath(META))
-        await by_own_thread(_learn)
+        await by_own_thread(learn_journals)
     except OSError as error:
         raise SsiError(f"the root gets no journals for {wanted} nodes: {error.strerror}") from error
