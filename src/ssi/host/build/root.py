@@ -86,7 +86,8 @@ def root_artifact(
                 from ssi.host.build.imports.fitting import import_root  # noqa: PLC0415 - for a quick start
 
                 report.step(f"read {options.origin}")
-                import_root(options.origin, software.path, options.size_mib, imported)
+                if off := import_root(options.origin, software.path, options.size_mib, imported):
+                    report.note(f"disabled, as they would disturb a node: {', '.join(off)}")
             report.step("install the root")
             disk.unlink(missing_ok=True)
             make_blank(disk, options.size_mib << 20)

@@ -153,11 +153,13 @@ def _list_headers(tree: Tree) -> list[tuple[tarfile.TarInfo, File]]:
     return headers
 
 
-def _import(origin: Path, software: Path, size_mib: int, target: Path, spool: Spool) -> None:
+def _import(origin: Path, software: Path, size_mib: int, target: Path, spool: Spool) -> list[str]:
     tree, variables = _read(origin, size_mib, spool)
     check_system(tree)
     with tarfile.open(software) as tar:
         ours = tar.getmembers()
+    links = (name for pattern in list_unwanted_links() for name in tree.glob(pattern))
+    disabled = {re.sub(r".*/(S\d\d)?|\.service$", "", name) for name in links}
     _fit(tree, variables, ours, spool)
     headers, room = _list_headers(tree), Room(size_mib)
     for info in *ours, *(info for info, _ in headers):
@@ -170,13 +172,17 @@ def _import(origin: Path, software: Path, size_mib: int, target: Path, spool: Sp
                     tar.addfile(info, data)
             else:
                 tar.addfile(info)
+    return sorted(disabled)
 
 
-def import_root(origin: Path, software: Path, size_mib: int, target: Path) -> None:
-    """Write the tar `target`, over which the installer unpacks `software`; raises BuildError."""
+def import_root(origin: Path, software: Path, size_mib: int, target: Path) -> list[str]:
+    """Write the tar `target`, over which the installer unpacks `software`; raises BuildError.
+
+    Returns the services that are disabled now.
+    """
     with tempfile.TemporaryFile(dir=target.parent) as file:
         try:
-            _import(origin, software, size_mib, target, Spool(file))
+            return _import(origin, software, size_mib, target, Spool(file))
         except BuildError as error:
             raise BuildError(f"{origin}: {error}", hint=error.hint) from error
         except OSError as error:
