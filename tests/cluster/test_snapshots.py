@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A cluster is kept: its settings, its snapshots, and the care of its root while it is stopped."""
 
+import socket
+
 import pytest
 
 from support.clusters import started
@@ -37,6 +39,18 @@ def test_a_snapshot_of_a_running_cluster_has_one_moment_of_all_disks(builder, op
         assert 5 <= int(second) <= int(first) <= int(second) + 1
         assert note == "before"
     assert builder.json("ls", "--all") == []
+
+
+def test_a_restored_cluster_has_its_added_nodes_and_ports(builder):
+    with started(builder, 1, "-m200") as cluster:
+        cluster.snapshot("one")
+        cluster.boot(3)
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        builder("publish", f"{port}:80")
+        published = builder.json("ls")[0]["published"]
+        cluster.restore("one")
+        assert ([*cluster.status()], builder.json("ls")[0]["published"]) == ([1, 3], published)
 
 
 def test_a_stopped_cluster(builder):

@@ -164,6 +164,29 @@ def test_a_skew_neither_spreads_nor_is_corrected(unharmed):
 
 
 @pytest.mark.short
+def test_a_block_ends_only_its_own_fault(cluster):
+    a, b, _ = cluster.nodes
+    with cluster.cut(a, b):
+        cluster.ssi("fault", "skew", "3", "1h")
+    said = cluster.ssi("fault")
+    cluster.ssi("fault", "heal")
+    assert said == "node3: clock +3600s\n"
+
+
+def test_a_slow_direct_read_into_shared_memory_is_not_lost(cluster):
+    a, b, _ = cluster.nodes
+    b.run("sh", "-c", "yes | head -c 4096 >/data/ys; truncate -s 8192 /dev/shm/to; sync /data/ys")
+    mapped = 'import mmap, os, time; memory = mmap.mmap(os.open("/dev/shm/to", os.O_RDWR), 0)\n'
+    writes = "while True: memory[-1] = 1; print(1, flush=True); time.sleep(1)"
+    reads = 'os.readv(os.open("/data/ys", os.O_DIRECT), [memory]); print(memory[:1])'
+    writer = a.spawn("python3", "-c", mapped + writes)
+    writer.wait_for_output("1")
+    with b.slow_disk(20):
+        said = b.run("python3", "-c", mapped + reads).stdout
+    writer.kill()
+    assert said == "b'y'\n"
+
+
 def test_a_disk_is_slow_fails_and_loses_unsynced_writes(cluster):
     a, b, _ = cluster.nodes
     with b.slow_disk(0.3):

@@ -6,7 +6,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -25,7 +24,7 @@ from ssi.testing.node import Node
 from ssi.testing.waiting import wait_until
 
 DATA = "1G"
-_OF_NODE = frozenset({"pause", "resume", "skew", "disk"})
+
 
 # Some packages need a directory that the root leaves out.
 _INSTALL = """
@@ -79,8 +78,6 @@ class Cluster:
         """The nodes of the start and those booted later, also while they are down."""
         self.jobs: list[Job] = []
         self._events: list[str] = []
-        self._faults: dict[object, Sequence[str]] = {}
-        self._injecting = threading.Lock()
         self._is_kept = False
         self._note_directories()
 
@@ -175,8 +172,6 @@ class Cluster:
 
     def boot(self, *nodes: Node | int) -> None:
         """Boot these nodes at once; return when they are up."""
-        with self._injecting:
-            self._forget_dead()
         numbers = [*map(_number, nodes)]
         self.command("add", "--console=none", str(self.number), *map(str, numbers))
         self.nodes += [node for node in map(self.node, numbers) if node not in self.nodes]
@@ -205,9 +200,11 @@ class Cluster:
         self.command("snapshot", "save", name, "--force", "-c", str(self.number))
 
     def restore(self, name: str) -> None:
-        """Boot the nodes of the start from a snapshot; all jobs and faults end."""
+        """Boot the nodes of the start, and added ones that run, from a snapshot.
+
+        All jobs and faults end.
+        """
         self.command("snapshot", "restore", name, "--force", "-c", str(self.number))
-        self._faults.clear()
         self._note("restore", name)
 
     # -- faults ----------------------------------------------------------------------------------
@@ -233,25 +230,14 @@ class Cluster:
     @contextlib.contextmanager
     def fault(self, *words: str) -> Iterator[None]:
         """Have the fault ``ssi fault WORDS`` during the block. Blocks may nest and overlap."""
-        with self._injecting:
-            self._ask(Fault([words]))
-            self._faults[key := object()] = words
-            self._note(*words)
+        block = os.urandom(8).hex()
+        self._ask(Fault([words], block))
+        self._note(*words)
         try:
             yield
         finally:
-            with self._injecting:
-                self._faults.pop(key, None)
-                self._forget_dead()
-                self._ask(Fault([["heal"], *self._faults.values()]))
-                self._note("end of", *words)
-
-    def _forget_dead(self) -> None:
-        up = {name for node in self.status() for name in (str(node), f"node{node}")}
-        self._faults = {
-            key: words for key, words in self._faults.items()
-            if words[0] not in _OF_NODE or words[1] in up
-        }  # fmt: skip
+            self._ask(Fault([], block))
+            self._note("end of", *words)
 
     def _note(self, *words: object) -> None:
         now = render_time(now_us())

@@ -65,6 +65,11 @@ class Injected(Value):
                 yield f"node{node}: disk slow {faults.disk_delay_ms}ms"
 
 
+def find_node(words: Sequence[str]) -> int:
+    """Return the node whose boot a valid command is for; 0 if it is for the network."""
+    return parse_node(words[1]) if words[0] in {"pause", "resume", "skew", "disk"} else 0
+
+
 def _parse_skew(text: str) -> float:
     found = re.fullmatch(r"([+-]?\d{1,10}(?:\.\d{1,6})?)(ms|[smhd]?)", text, re.ASCII)
     if found and abs(skew_s := float(found[1]) * _UNITS_S[found[2]]) <= MAX_SKEW_S:

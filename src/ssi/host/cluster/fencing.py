@@ -15,6 +15,7 @@ from ssi.common.changes import Changes
 from ssi.common.errors import ProtocolError
 from ssi.common.hostmessages import Fence, Fenced, FenceRecorded
 from ssi.host.cluster.member import Member
+from ssi.host.cluster.pausing import Pausing
 from ssi.host.cluster.suspects import CUT_OFF
 
 logger = logging.getLogger(__name__)
@@ -34,10 +35,11 @@ class Fencing:
 
     def __init__(
         self, arbiter: Arbiter, changes: Changes, crash: Crash, give_orders: Callable[[], None],
-        token_ms: int,
+        token_ms: int, pausing: Pausing,
     ) -> None:  # fmt: skip
         self._arbiter = arbiter
         self._changes = changes
+        self._pausing = pausing
         self._crash = crash
         self._give_orders = give_orders
         self.token_ms = token_ms
@@ -76,7 +78,7 @@ class Fencing:
         judge = partial(self._arbiter.judge, requester.number, victim)
         verdict = judge()
         if verdict is Verdict.WAIT:  # for the other side's reports
-            in_time = await self._changes.wait_within(
+            in_time = await self._pausing.wait_within(
                 GRACE_TOKENS * self.token_ms / 1000, lambda: judge() is not Verdict.WAIT
             )
             verdict = judge(final=not in_time)
@@ -95,6 +97,6 @@ class Fencing:
             self._arbiter.confirmed(node, victim)
         requester.virtual.fence.post(Fenced(request.id))
         is_unrecorded = partial(self._arbiter.is_unrecorded, victim)
-        if not await self._changes.wait_within(RECORD_S, lambda: not is_unrecorded()):
+        if not await self._pausing.wait_within(RECORD_S, lambda: not is_unrecorded()):
             logger.warning("node%d does not report that it has fenced node%d", node, victim)
             self._on_recorded(node, victim)

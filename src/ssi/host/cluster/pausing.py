@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from ssi.common.changes import Changes
 from ssi.common.errors import Busy, SsiError
@@ -37,6 +37,16 @@ class Pausing:
         if self.holders - {unless}:
             hint = "ssi resume" if self.holders == {USER} else None
             raise Busy(f"the cluster is {self.explain()}", hint=hint)
+
+    async def wait_within(self, timeout_s: float, true: Callable[[], bool]) -> bool:
+        """Wait as `Changes.wait_within` does, but leave the pauses out of the time."""
+        read_clock = self._hosts.pauses.read_clock
+        until_s = read_clock() + timeout_s
+        while not await self._changes.wait_within(until_s - read_clock(), true):
+            if read_clock() >= until_s:
+                return False
+            await self._changes.wait_for(lambda: not self.holders or true())
+        return True
 
     async def hold(self, holder: str, spared: int = 0) -> None:
         """Return when all nodes but `spared`, which a debugger stops, stand still."""

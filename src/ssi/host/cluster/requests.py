@@ -72,6 +72,8 @@ class Fault(Request, kind="fault"):
     """Carry out commands of `ssi fault` as one change; return the faults."""
 
     commands: Sequence[Sequence[str]]
+    block: str | None = None
+    """A name for these commands, which replace the earlier commands of that name."""
 
 
 class Pause(Request, kind="pause"):

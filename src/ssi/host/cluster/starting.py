@@ -69,7 +69,7 @@ class Starting:
         def all_up_or_one_lost() -> bool:
             return not all(map(self._is_well, started)) or all(one.ready for one in started)
 
-        await self._supervisor.changes.wait_within(self._timeout_s, all_up_or_one_lost)
+        await self._supervisor.pausing.wait_within(self._timeout_s, all_up_or_one_lost)
         # Check first the nodes that caused a failure.
         for member in sorted(started, key=self._is_well):
             if not (member.ready and self._is_well(member)):
@@ -81,7 +81,7 @@ class Starting:
         async with supervisor.switch.keeping_apart(nodes):
             async with asyncio.TaskGroup() as group:
                 boots = [group.create_task(self._boot_apart(node)) for node in nodes]
-            await supervisor.changes.wait_within(
+            await supervisor.pausing.wait_within(
                 self._timeout_s, lambda: not supervisor.journals.are_awaited
             )
         joiners = [member for boot in boots if (member := boot.result())]
@@ -102,8 +102,8 @@ class Starting:
         while left := count_mounting():
             # A joiner that is stuck holds the others up only for a while.
             patience_s = self._timeout_s if left == len(joiners) else BOOT_S
-            changes = self._supervisor.changes
-            if not await changes.wait_within(patience_s, lambda: count_mounting() < left):
+            pausing = self._supervisor.pausing
+            if not await pausing.wait_within(patience_s, lambda: count_mounting() < left):
                 break
         for member in joiners:
             member.virtual.line.post(Hold(holds=False))
@@ -116,7 +116,7 @@ class Starting:
             except SsiError as error:
                 self._failures[node] = error
                 return None
-            await self._supervisor.changes.wait_within(
+            await self._supervisor.pausing.wait_within(
                 self._timeout_s, lambda: member.has_ring or not self._is_well(member)
             )
         if member.has_ring and self._is_well(member):
@@ -142,7 +142,7 @@ class Starting:
                 await supervisor.switch.send(member.number, frame)
 
     async def _wait_up(self, member: Member) -> None:
-        await self._supervisor.changes.wait_within(
+        await self._supervisor.pausing.wait_within(
             self._timeout_s, lambda: member.ready or not self._is_well(member)
         )
         if not (member.ready and self._is_well(member)):

@@ -100,7 +100,7 @@ class Supervisor:
         self._exports = Exports()
         self._arbiter = Arbiter()
         self._fencing = Fencing(
-            self._arbiter, self.changes, self.crash, self._give_orders, spec.token_ms
+            self._arbiter, self.changes, self.crash, self._give_orders, spec.token_ms, self.pausing
         )
         self._suspects = Suspects(self._arbiter, spec.token_ms)
         self._detection = Detection(self._suspects, self.members, switch, self.crash, group)
@@ -191,7 +191,7 @@ class Supervisor:
 
     async def _wait_noticed(self, node: int, timeout_s: float) -> None:
         """Wait until no voter sees an earlier boot of `node` in its ring."""
-        if not await self.changes.wait_within(
+        if not await self.pausing.wait_within(
             timeout_s, lambda: not self._arbiter.not_noticed(node)
         ):
             blind = fold_nodes(self._arbiter.not_noticed(node))

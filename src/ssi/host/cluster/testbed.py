@@ -7,14 +7,14 @@ import asyncio
 import functools
 import itertools
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from ssi.common.errors import Busy, NodeLost, SsiError, TimedOut
 from ssi.common.hostmessages import Inject, ListTasks, NodeFaults, Reply
 from ssi.common.line import Line
 from ssi.common.tagged import Dispatcher, Tagged
 from ssi.common.wire import Message
-from ssi.host.cluster.faults import Injected
+from ssi.host.cluster.faults import Injected, find_node
 from ssi.host.cluster.member import Member
 from ssi.host.cluster.pausing import DEBUGGER, SNAPSHOT, USER
 from ssi.host.cluster.requests import Fault, Pause, Steer, Tasks
@@ -38,6 +38,8 @@ class TestBed:
         self._supervisor = supervisor
         self._pausing = supervisor.pausing
         self._network = Faults()
+        self._given: list[tuple[str | None, Sequence[str], Member | None]] = []
+        """The commands since the last healing, each with its block and the boot that it is for."""
         self._injecting = asyncio.Lock()
         self._serials = itertools.count(1)
         self._replies: dict[tuple[int, int], Reply | None] = {}
@@ -88,13 +90,29 @@ class TestBed:
         async with self._injecting:
             old = self.injected
             try:
-                await self._inject(old, functools.reduce(Injected.after, request.commands, old))
+                await self._obey(request)
             finally:
                 now = self.injected
                 if now != old:
                     logger.info("faults: %s", "; ".join(now.render()) or "none")
                     self._supervisor.changes.notify()
         return {"network": now.network.to_json(), "nodes": now.nodes, "faults": [*now.render()]}
+
+    async def _obey(self, request: Fault) -> None:
+        members, old = self._supervisor.members, self.injected
+        given = [
+            (block, words, member) for block, words, member in self._given
+            if (not block or block != request.block) and members.get(find_node(words)) is member
+        ]  # fmt: skip
+        earlier = [["heal"], *(words for _, words, _ in given)] if request.block else []
+        await self._inject(
+            old, functools.reduce(Injected.after, [*earlier, *request.commands], old)
+        )
+        for words in request.commands:
+            if list(words) == ["heal"] and not request.block:
+                given.clear()
+            given.append((request.block, words, members.get(find_node(words))))
+        self._given = given
 
     async def _inject(self, old: Injected, new: Injected) -> None:
         supervisor = self._supervisor
