@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""CPython's own tests have the same outcomes on one node, placed elsewhere, and while moved."""
+"""The tests of CPython and coreutils end alike on one node, placed elsewhere, and while moved."""
 
 import re
 
@@ -36,17 +36,47 @@ def run_suite(cluster, how, names):
     return {name: (outcome, reason) for name, outcome, reason in rows if not TIMED.search(name)}
 
 
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("suite", SUITES)
-def test_the_outcomes_are_those_of_one_node(trio, suite):
-    install_packages(trio, "libpython3.13-testsuite")
+def check_outcomes(trio, names):
     trio.write_program("/root/suite.py", (TOP / "tests/programs/suite.py").read_text())
-    right = run_suite(trio, "plain", SUITES[suite])
+    right = run_suite(trio, "plain", names)
     passed = [name for name, (outcome, _) in right.items() if outcome == "passed"]
-    assert len(passed) > len(right) / 2
-    found = {how: run_suite(trio, how, SUITES[suite]) for how in ("placed", "moved")}
+    assert len(passed) > len(right) / 2, right
+    found = {how: run_suite(trio, how, names) for how in ("placed", "moved")}
     wrong = [
         f"{how}: {name}: {its[name]}"
         for how, its in found.items() for name in passed if its[name][0] != "passed"
     ]  # fmt: skip
     assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("suite", SUITES)
+def test_the_outcomes_are_those_of_one_node(trio, suite):
+    install_packages(trio, "libpython3.13-testsuite")
+    check_outcomes(trio, SUITES[suite])
+
+
+GET_COREUTILS = """
+cd /root; mkdir -p lists/partial
+cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list | sed -n 's/^deb /deb-src /p' >source.list
+set -- -o Dir::Etc::SourceList=/root/source.list -o Dir::Etc::SourceParts=- \\
+    -o Dir::State::Lists=/root/lists -o Acquire::Check-Valid-Until=false
+apt-get "$@" update
+apt-get "$@" source --download-only coreutils
+mkdir coreutils
+tar -C coreutils --strip-components=1 --wildcards -xf *.orig.tar.xz '*/tests' '*/init.cfg'
+"""
+SCRIPTS = (
+    "cat/cat-buf", "cat/cat-self", "cp/cp-parents", "cp/sparse-to-pipe", "dd/misc", "dd/reblock",
+    "dd/not-rewound", "dd/skip-seek2", "head/head-pos", "misc/nohup", "misc/sync", "mv/dup-source",
+    "nice/nice", "rm/deep-1", "seq/seq-epipe", "sort/sort-compress", "sort/sort-exit-early",
+    "split/filter", "stat/stat-hyphen", "tail/pid-pipe", "tail/pipe-f2", "tail/start-middle",
+    "tee/tee", "touch/fifo", "wc/wc-files0",
+)  # fmt: skip
+
+
+@pytest.mark.timeout(1800)
+def test_the_scripts_of_coreutils_end_as_on_one_node(trio):
+    install_packages(trio, "xz-utils")
+    trio.run(1, "sh", "-ec", GET_COREUTILS)
+    check_outcomes(trio, [f"/root/coreutils/tests/{name}.sh" for name in SCRIPTS])

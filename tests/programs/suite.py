@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """suite.py RESULTS moved|stays MODULE...: runs CPython's tests, and writes each outcome to RESULTS.
 
+In place of modules, the paths of coreutils' test scripts may stand.
+
 With "moved", the tests' processes are moved all the time, as far as they can move.
 """
 
 import itertools
+import os
 import subprocess
 import sys
 import time
@@ -27,6 +30,24 @@ class Result(unittest.TestResult):
             print(test.id(), outcome, f"{time.monotonic() - self.began:.1f}s {reason!r}", file=file)
 
 
+class Script(unittest.FunctionTestCase):
+    def __init__(self, path):
+        super().__init__(self.check)
+        self.path = path
+
+    def id(self):
+        return self.path
+
+    def check(self):
+        top, programs = self.path.partition("/tests/")[0], " ".join(os.listdir("/usr/bin"))
+        variables = {"srcdir": top, "built_programs": programs, "LC_ALL": "C", "AWK": "awk"}
+        done = subprocess.run(
+            ["bash", "-c", 'exec 9>&2; . "$0"', self.path], env=os.environ | variables,
+            stdin=subprocess.DEVNULL, capture_output=True, check=False,
+        )  # fmt: skip
+        assert done.returncode == 0, (done.stdout + done.stderr)[-300:]
+
+
 def move_all(child):
     moves = 0
     for node in itertools.cycle("231"):
@@ -47,6 +68,9 @@ if __name__ == "__main__":
         with subprocess.Popen(words, stdout=sys.stderr) as runner:
             print(move_all(runner))
         sys.exit(runner.returncode)
+    if modules[0].endswith(".sh"):
+        unittest.TestSuite(map(Script, modules)).run(Result())
+        sys.exit()
     from test import support
 
     support.use_resources, support.verbose = [], 0
