@@ -115,6 +115,8 @@ long rewind_cut(pid_t pid)
 		if (cut.thread != (uint64_t)pid || (long)cut.done < 0 || cut.done != regs.rax ||
 		    cut.address != regs.rip || !read_text(pid, RESUME, unused, sizeof(unused)))
 			continue;
+		/* Without CRIU's skip_done(), the call would transfer these bytes again. */
+		(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_EXITKILL);
 		regs.rax = cut.call;
 		regs.rip -= strlen(SYSTEM_CALL);
 		regs.orig_rax = UINT64_MAX;

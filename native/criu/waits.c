@@ -184,7 +184,7 @@ bool release_thread(pid_t pid)
 
 	if (!is_before_call(pid) || !block_signals(pid, &mask))
 		return false;
-	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD);
+	(void)ptrace(PTRACE_SETOPTIONS, pid, NULL, PTRACE_O_TRACESYSGOOD | (done ? PTRACE_O_EXITKILL : 0));
 	begun = begin_call(pid, &stopped_by);
 	if (begun)
 		limit_wait(pid);

@@ -429,6 +429,10 @@ def test_a_parent_hears_of_children_whose_home_has_died(trio: Cluster) -> None:
     assert (refused.status, "its home is down" in refused.err) == (1, True), refused
     trio.reset(1, 2, 3)
     move(trio, left, 1)
+    trio.run(2, "kill", "-STOP", left)
+    wait_until(lambda: parent.ask("poll")[0] == left, "the parent hears of the stop")
+    trio.run(2, "kill", "-CONT", left)
+    assert os.WIFCONTINUED(parent.wait(left))
     trio.run(2, "kill", left)
     assert parent.wait(left) == signal.SIGTERM
     move(trio, unreaped, 1)

@@ -172,8 +172,8 @@ def test_priorities_of_a_group_and_a_user_cover_all_nodes(trio):
     script = """
         mkfifo up; set -m
         setpriv --reuid 4321 onnode 2 sh -c 'sleep 100 & echo $!; wait' >up & read pid <up
-        show() { onnode 2 cut -d ' ' -f 19 /proc/$pid/stat; }
-        renice -n 3 -g $! >&2; show; renice -n 5 -u 4321 >&2; show
+        show() { ps -o nice= $pid; }
+        show >&2; renice -n 3 -g $! >&2; show; renice -n 5 -u 4321 >&2; show
         ionice -c 3 -P $!; ionice -p $pid; kill -- -$!
     """
     assert bash(trio, f"chmod 755 .; {script}").split() == ["3", "5", "idle"]
@@ -237,3 +237,23 @@ child.terminate()
 print(child.wait())
 """
     assert trio.python(1, script, way) == "-15\n"
+
+
+def test_onall_does_not_free_a_confined_caller(trio):
+    result = trio.try_run(1, "unshare", "-n", "onall", "true")
+    assert (result.status, "network namespace" in result.err) == (255, True), result
+    said = trio.run(1, "setpriv", "--nnp", "onall", "grep", "NoNewPrivs", "/proc/self/status")
+    assert said.split()[-1] == "1"
+
+
+def test_ps_shows_what_its_caller_has_changed(trio):
+    script = """\
+import os, subprocess
+child = subprocess.Popen(["onnode", "2", "sh", "-c", "echo; read line"], stdin=-1, stdout=-1)
+child.stdout.readline()
+for nice in range(1, 6):
+    os.setpriority(os.PRIO_PROCESS, child.pid, nice)
+    os.listdir("/proc")
+    print(open(f"/proc/{child.pid}/stat").read().split()[18])
+"""
+    assert trio.python(1, script).split() == [*"12345"]

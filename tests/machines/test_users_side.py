@@ -70,6 +70,17 @@ def machines(tmp_path_factory):
         yield alpha, beta, user
 
 
+def test_a_wait_that_was_stopped_goes_on_after_a_move(machines):
+    script = """
+        python3 -c 'import ctypes; exit(ctypes.CDLL(None).poll(0, 0, 10**7))' & pid=$!
+        waits() { until grep -q poll /proc/$pid/wchan; do sleep 0.2; done; }
+        waits; kill -STOP $pid; until grep -q State:.T /proc/$pid/status; do sleep 0.2; done
+        kill -CONT $pid; waits; migrate 2 $pid && migrate 1 $pid && waits; kill $pid
+        wait $pid; echo $?
+    """
+    assert machines[0].run(script).strip() == "143"
+
+
 def test_a_connection_from_outside_outlives_the_director(machines):
     alpha, beta, user = machines
     assert "active-backup" in beta.run("cat /sys/class/net/bond?*?/bonding/mode")

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import logging
 from collections.abc import Awaitable, Callable
@@ -12,7 +11,7 @@ from typing import Concatenate
 
 from ssi.common import wire
 from ssi.common.changes import Changes
-from ssi.common.errors import SsiError
+from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base.smallfiles import PARTIAL, forget_file, read_line, write_line
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
@@ -89,9 +88,13 @@ class Driver(Table[R]):
 
     async def _send(self, record: R, send: Send, event: Callable[[R, Send, object], R]) -> None:
         answer = None
-        # A request that fails for good must not hold back the next one, which may be a kill.
-        with contextlib.suppress(SsiError):
-            answer = await self._rpc.insist(send.node, send.request) if send.node else None
+        while send.node:
+            try:
+                answer = await self._rpc.insist(send.node, send.request)
+            except SsiError as error:
+                if not isinstance(error, NodeLost) and not record.is_gone:
+                    continue  # a signal or an exit status must not be dropped
+            break
         self.apply(record, event, send, answer)
 
     async def wait_for(self, true: Callable[[], bool], *, timeout_s: float | None = None) -> bool:

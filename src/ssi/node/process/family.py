@@ -36,6 +36,7 @@ from ssi.node.process.lifecycle.ghost import Ghost, Kind
 from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.location import Locator
 from ssi.node.process.orders import is_final
+from ssi.node.process.stops import Stops, read_stops, restore_stops
 from ssi.node.userland.launcher import wait_freed
 
 REMEMBERED = 1000
@@ -51,6 +52,7 @@ class Child(Record):
     gid: Uid
     node: Natural
     """The node on which the child is below its parent's ghost or remnant."""
+    stops: Stops | None = None
 
 
 class Family:
@@ -72,7 +74,7 @@ class Family:
             messages.ChildChanged.answered_by(self._answer_state),
             messages.ChildReaped.answered_by(self._answer_reaped),
             messages.ParentEnded.answered_by(self._answer_orphan),
-            messages.HeldEnded.answered_by(self._answer_held_end),
+            messages.HeldChanged.answered_by(self._answer_held),
         )
 
     # -- a parent that leaves --------------------------------------------------------------------
@@ -87,7 +89,8 @@ class Family:
             with contextlib.suppress(OSError):
                 whose = read_caller(pid)
                 group, session = os.getpgid(pid), os.getsid(pid)
-                found.append(Child(pid, group, session, whose.uids[0], whose.gids[0], node))
+                uid, gid = whose.uids[0], whose.gids[0]
+                found.append(Child(pid, group, session, uid, gid, node, read_stops(pid)))
         # A group's leader first: the others join it.
         return sorted(found, key=lambda child: child.group != child.pid)
 
@@ -197,6 +200,13 @@ class Family:
         write_bytes(directory / "relatives", "".join(lines).encode())
         return away
 
+    def restore_stops(self, parent: int, children: Sequence[Child]) -> None:
+        """Have a restored parent collect each stop and continuation of its children once."""
+        away = {ghost.pid for ghost in self._list_placeholders(parent)}
+        for child in children:
+            if child.stops and parent_of(child.pid) == parent:
+                restore_stops(child.pid, child.stops, is_placeholder=child.pid in away)
+
     def settle(self, parent: int, *, continues: bool) -> None:
         """Finish a parent's arrival; `continues` says whether the parent runs here."""
         if settled := self._settled.pop(parent, None):
@@ -234,21 +244,23 @@ class Family:
 
     # -- a held ghost, which is not below its parent's ghost or remnant ---------------------------
 
-    async def report_held_end(self, pid: int, status: int) -> None:
-        """Report the end of a held ghost to all nodes: one may have a placeholder for it."""
-        self._held_ends[pid] = status
+    async def report_held(self, pid: int, status: int) -> None:
+        """Report the change of a held ghost to all nodes: one may have a placeholder for it."""
+        if is_final(status):
+            self._held_ends[pid] = status
         while len(self._held_ends) > REMEMBERED:
             del self._held_ends[next(iter(self._held_ends))]
-        request = messages.HeldEnded(pid, status)
+        request = messages.HeldChanged(pid, status)
         await asyncio.gather(*(self.rpc.tell(one, request) for one in self.rpc.others))
 
-    async def _answer_held_end(self, request: messages.HeldEnded, call: Call) -> None:
+    async def _answer_held(self, request: messages.HeldChanged, call: Call) -> None:
         pid = request.pid
         if (ghost := self._ghosts.find(pid)) and (settled := self._settled.get(ghost.parent)):
             await settled.wait()
             ghost = self._ghosts.find(pid)
         if ghost and ghost.kind == Kind.PLACEHOLDER and ghost.below == call.node:
             self._ghosts.apply(ghost, life.on_status, request.status)
+            await self._ghosts.follow_change(ghost)
 
     # -- placeholders ----------------------------------------------------------------------------
 

@@ -22,6 +22,7 @@ logger = logging.getLogger(__name__)
 
 _LOCK_BY = 0x4703
 _HELD = re.compile(r"^flock-by-other:\t(\d)$", re.MULTILINE)
+_LOCKER = re.compile(r"^cuse-handle:\t(\d+)$", re.MULTILINE)
 
 
 def lock_by(fd: int, locker: int) -> None:
@@ -32,6 +33,12 @@ def lock_by(fd: int, locker: int) -> None:
 def find_held(pid: int, fd: int) -> int:
     """Return how a ghost has locked a process's file: LOCK_SH, LOCK_EX or 0; raises OSError."""
     found = _HELD.search(read_record(f"/proc/{pid}/fdinfo/{fd}"))
+    return int(found[1]) if found else 0
+
+
+def find_locker(pid: int, fd: int) -> int:
+    """Return the handle to which a file of the root hands flock() over, or 0; raises OSError."""
+    found = _LOCKER.search(read_record(f"/proc/{pid}/fdinfo/{fd}"))
     return int(found[1]) if found else 0
 
 

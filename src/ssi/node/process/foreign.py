@@ -8,6 +8,7 @@ import dataclasses
 import errno
 import os
 import signal
+import time
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import TypeVar
@@ -74,11 +75,14 @@ class Foreign:
         if judge is None:
             return CONTINUE
         try:
-            return await judge(call)
+            verdict = await judge(call)
         except ProcessLookupError:
             return Verdict(error=errno.ESRCH)
         except OSError as error:
             return Verdict(error=error.errno or errno.EIO)
+        if verdict is not CONTINUE:
+            self._locator.acted_s = time.monotonic()
+        return verdict
 
     async def find(self, pid: int) -> int | None:
         """Return the node on which process `pid` runs; None if there is none.

@@ -8,7 +8,6 @@ lifecycle/ghost.py decides.
 from __future__ import annotations
 
 import asyncio
-import collections
 import contextlib
 import errno
 import itertools
@@ -33,6 +32,7 @@ from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
 from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
+from ssi.node.process.losses import Losses
 from ssi.node.process.orders import (
     ANSWERED,
     CONTINUED,
@@ -43,6 +43,7 @@ from ssi.node.process.orders import (
     parse_report,
     parse_signal,
 )
+from ssi.node.process.stops import read_stops
 from ssi.node.process.waking import is_stopped, look, wake
 from ssi.node.userland import local
 from ssi.node.userland.local import Output
@@ -62,8 +63,7 @@ class Ghosts(Driver[Ghost]):
         self._calls: dict[int, tuple[str, bytes]] = {}
         """The ghost's ID and the order, for each order whose result a body waits for."""
         self._results: dict[int, tuple[int, bytes]] = {}
-        self.lost: collections.deque[tuple[int, int]] = collections.deque(maxlen=1000)
-        """The PIDs and start times of the last ghosts whose bodies have died with their nodes."""
+        self.lost = Losses(self._directory.with_name("lost-bodies"))
         self.listing: set[int] = set()
         """The nodes whose bodies are getting held ghosts. A report must not come before these."""
         self.on_orphan: Callable[[Ghost], object] = lambda _: None
@@ -103,7 +103,7 @@ class Ghosts(Driver[Ghost]):
             case Share(pid=int(pid)):
                 self._porter.share_ghost(ghost.id, pid)
             case Do.EXPLAIN if output:
-                self.lost.append((ghost.pid, ghost.start_time))
+                self.lost.add(ghost.pid, ghost.start_time)
                 output.warn(f"onnode: node{ghost.node} was lost\r\n")
             case Do.WAKE | Do.RESUME:
                 wake(ghost.pid, quietly=effect is Do.WAKE)
@@ -173,14 +173,19 @@ class Ghosts(Driver[Ghost]):
             case Report.ORPHAN:
                 self.apply(ghost, life.on_orphan)
             case Report.CHILD if ghost.adopted and 0 < number <= MAX_PID and result in STATUSES:
-                # A ghost could name any process.
-                is_child = is_final(result) and parent_of(number) == ghost.pid
-                usage = read_total(number) if is_child else ()
-                self.apply(ghost, life.on_child, number, result, usage)
+                self._take_child(ghost, number, result)
             case Report.REAPED:
                 self.apply(ghost, life.on_child_reaped, number)
             case Report.ALONE:
                 self.apply(ghost, life.on_alone)
+
+    def _take_child(self, ghost: Ghost, pid: int, status: int) -> None:
+        is_child = parent_of(pid) == ghost.pid  # a ghost could name any process
+        if is_child and os.WIFSTOPPED(status) and (stops := read_stops(pid)):
+            self.apply(ghost, life.on_child_stop, pid, status, stops.count)
+        else:
+            usage = read_total(pid) if is_child and is_final(status) else ()
+            self.apply(ghost, life.on_child, pid, status, usage)
 
     def _pass_to(self, ghost: Ghost, pid: int, uid: int) -> None:
         """Make the fork `pid` the ghost, if the fork belongs to the reporting user `uid`."""

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 
 from ssi.common.errors import SsiError
@@ -13,6 +14,7 @@ from ssi.node.cluster.ics.server import Call
 from ssi.node.process import messages
 from ssi.node.process.family import Family
 from ssi.node.process.lifecycle import ghost as life
+from ssi.node.process.orders import is_final
 from ssi.node.process.waking import PROGRAM
 from ssi.node.userland.launcher import Launcher, Program
 
@@ -23,13 +25,15 @@ PREFIX = "ghost."
 
 
 class Held:
-    """Starts held ghosts, and reports their ends."""
+    """Starts held ghosts, and reports their changes."""
 
     def __init__(self, family: Family, launcher: Launcher, ics: Ics) -> None:
         self._family = family
         self._ghosts = family.locator.ghosts
         self._launcher = launcher
         self._tasks = Tasks()
+        self._in_order = asyncio.Lock()
+        launcher.on_change = self._on_change
         ics.serve(messages.HoldGhost.answered_by(self._answer))
 
     async def hold_all(self, node: int) -> None:
@@ -68,7 +72,15 @@ class Held:
             if key.startswith(PREFIX) and (job := self._launcher.job_of(key)):
                 self._tasks.spawn(self._watch(key, job[0]))
 
+    def _on_change(self, key: str, status: int) -> None:
+        if key.startswith(PREFIX) and not is_final(status) and (job := self._launcher.job_of(key)):
+            self._tasks.spawn(self._report(job[0], status))
+
+    async def _report(self, pid: int, status: int) -> None:
+        async with self._in_order:
+            await self._family.report_held(pid, status)
+
     async def _watch(self, key: str, pid: int) -> None:
         """Report the end of a held ghost, or of the body that has come home in its place."""
-        await self._family.report_held_end(pid, await self._launcher.wait(key))
+        await self._family.report_held(pid, await self._launcher.wait(key))
         self._launcher.forget(key)

@@ -24,6 +24,8 @@ class Locator:
         self.ghosts = ghosts
         self.bodies = bodies
         self.stand_ins = stand_ins
+        self.acted_s = 0.0
+        """When ssid last made a call for a local process, which may have changed a foreign one."""
         self.arriving: set[int] = set()
         """Processes that are being restored here."""
         self.kept: set[int] = set()

@@ -190,8 +190,8 @@ class ParentEnded(Request[None], kind="child-orphan"):
     parent: Pid
 
 
-class HeldEnded(Request[None], kind="held-ended"):
-    """To all nodes: a held ghost has ended, for which any node may have a placeholder."""
+class HeldChanged(Request[None], kind="held-changed"):
+    """To all nodes: a held ghost has stopped, continued or ended; any may have a placeholder."""
 
     pid: Pid
     status: Status

@@ -47,6 +47,11 @@ def is_stopped(pid: int) -> bool:
 
 def wake(pid: int, *, quietly: bool = True) -> None:
     """Send a SIGCONT that the ghost does not forward; `quietly` the parent hears nothing of it."""
-    info = make_info(signal.SIGCONT, os.getpid(), 0, OWN_SIGNAL, error=_QUIETLY if quietly else 0)
+    queue_continue(pid, _QUIETLY if quietly else 0)
+
+
+def queue_continue(pid: int, how: int, value: int = OWN_SIGNAL) -> None:
+    """Queue a SIGCONT whose si_errno is `how`, unless the process is gone."""
+    info = make_info(signal.SIGCONT, os.getpid(), 0, value, error=how)
     with contextlib.suppress(ProcessLookupError):
         syscall(_QUEUEINFO, pid, signal.SIGCONT, info)

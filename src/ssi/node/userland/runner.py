@@ -38,6 +38,7 @@ class RunCommand(Request[Status], kind="run"):
     gid: Id
     groups: Sequence[Id]
     request: bytes
+    no_new_privileges: bool = False
 
 
 class Piece(Record):
@@ -131,7 +132,7 @@ async def run_command(launcher: Launcher, run: RunCommand, call: Call) -> int:
     request = await receive_request(call, run.request)
     program = Program(
         request.argv, request.environment, request.cwd, run.uid, run.gid, run.groups,
-        request.umask, packed=request.packed,
+        request.umask, no_new_privileges=run.no_new_privileges, packed=request.packed,
     )  # fmt: skip
     launch = start_in_userland(launcher, program)
     started = asyncio.Event()

@@ -42,7 +42,9 @@ def test_only_a_death_undoes_a_semaphore(connect, caplog, alive, has_ended):
 def test_a_refused_request_of_the_process_table_is_sent_again(connect):
     answers = []
     driver = SimpleNamespace(
-        _rpc=connect(SsiError("no memory"), "taken"), apply=lambda *args: answers.append(args[-1])
+        _rpc=connect(*[SsiError("no memory")] * 10, "taken"),
+        apply=lambda *args: answers.append(args[-1]),
     )
-    asyncio.run(Driver._send(driver, None, SimpleNamespace(node=2, request=HasEnded(100)), None))
+    send = SimpleNamespace(node=2, request=HasEnded(100))
+    asyncio.run(Driver._send(driver, SimpleNamespace(is_gone=False), send, None))
     assert answers == ["taken"]

@@ -12,9 +12,11 @@ from collections.abc import Iterable, Sequence
 from ssi.common.changes import Credit
 from ssi.common.errors import NodeLost, SsiError, UsageError
 from ssi.common.nodes import parse_nodes
+from ssi.node.base.processes import read_status
 from ssi.node.cluster.ics.ics import Ics, Stream
 from ssi.node.daemon.applets.command import Invocation, Parser, command
 from ssi.node.daemon.applets.gathered import FAILED, Folded, Json, Live, Outcome, Reader
+from ssi.node.process.confinement import find_for_start
 from ssi.node.userland.local import Request
 from ssi.node.userland.runner import (
     STDIN_WINDOW,
@@ -29,6 +31,12 @@ _ENOUGH = 2**62
 
 _PLAIN = re.compile(r"[\w@%+:,./-]*", re.ASCII)
 """A word that means nothing to a shell."""
+
+
+class Confined(SsiError):
+    """The caller has a chroot, a namespace or a filter that its command would lack."""
+
+    exit_status = FAILED
 
 
 class _Run:
@@ -132,13 +140,16 @@ async def _onall(call: Invocation) -> int:
     argv = make_command(options.command)
     if not request.cwd:
         raise SsiError("the current directory is gone", hint="go to another, as with `cd`")
+    for loss in find_for_start(request.pid, call.space.locator.stand_ins.visitors, is_asked=True):
+        raise Confined(f"the command would run unconfined: {loss}")
+    no_new_privileges = read_status(request.pid).get("NoNewPrivs") == ["1"]
     nodes = sorted(parse_nodes(options.nodes) if options.nodes else call.view.members)
     text_reader = Live if options.live else Folded
     reader = Json(call.output) if options.json else text_reader(call.output)
     runs = [_Run(node, reader) for node in nodes]
     starting = contextlib.AsyncExitStack()
     first, rest = await starting.enter_async_context(encoding(request, argv))
-    start = RunCommand(request.uid, request.gid, request.groups, first)
+    start = RunCommand(request.uid, request.gid, request.groups, first, no_new_privileges)
     async with starting, asyncio.TaskGroup() as group:
         relaying = [group.create_task(relay(request, runs))
                     for relay in (_relay_signals, _relay_input)]  # fmt: skip

@@ -209,5 +209,7 @@ def read_errors(directory: Path) -> str:
         return f"its file {lost[1]} was renamed or removed during the move"
     if taken := _PORT_TAKEN.search(text):
         return f"its port {find_port(directory, int(taken[1]))} is in use there"
+    if re.search(r"Can't restore .* queue data", text):
+        return "the target has no room for the data in its TCP buffers (net.ipv4.tcp_mem)"
     useful = [_BY_INODE.sub("", line) for line in errors if "FAILED" not in line]
     return "; ".join(dict.fromkeys(useful)) or "CRIU failed"

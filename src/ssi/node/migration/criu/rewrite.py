@@ -141,9 +141,14 @@ def add_child_signal(directory: Path, pid: int, uid: int, status: int) -> None:
             task.set(_TASK_PENDING, pending)
 
 
+def list_threads(directory: Path) -> list[int]:
+    """Return the IDs of the threads in the images."""
+    return [int(path.stem.removeprefix("core-")) for path in directory.glob("core-*.img")]
+
+
 def find_highest(directory: Path) -> int:
     """Return the highest PID of the threads in the images."""
-    return max(int(path.stem.removeprefix("core-")) for path in directory.glob("core-*.img"))
+    return max(list_threads(directory))
 
 
 def make_external(directory: Path, entries: Collection[int]) -> None:

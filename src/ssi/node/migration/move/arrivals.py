@@ -17,7 +17,7 @@ from ssi.common.errors import ProtocolError, SsiError
 from ssi.node.base import faults
 from ssi.node.base.pids import any_pid
 from ssi.node.base.processes import kill
-from ssi.node.base.smallfiles import on_failure
+from ssi.node.base.smallfiles import closing_fd, on_failure
 from ssi.node.base.tasks import Tasks
 from ssi.node.base.usage import raise_usage
 from ssi.node.base.waiting import close_by_thread
@@ -35,11 +35,13 @@ from ssi.node.migration.memory.pagers import Pagers
 from ssi.node.migration.move import messages
 from ssi.node.migration.move.arrival import GIVEN_UP, Arrival, Stage
 from ssi.node.migration.move.reception import Reception
+from ssi.node.migration.move.room import check_room
 from ssi.node.migration.move.spec import File, Spec
 from ssi.node.migration.move.standing import Standing
 from ssi.node.objects.connections.connections import Connections
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.objects.relay.saved import path_of
+from ssi.node.process import flocks
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import open_on_root
 from ssi.node.process.device import Device
@@ -139,6 +141,7 @@ class Arrivals:
         faults.hit("arrival-begun")
         rewrite.set_clocks(arrival.directory, spec.clocks.now())
         await self._locks.check(spec.locks)
+        check_room(pid, arrival.directory)
         self._connections.expect(arrival.move, spec.sockets, arrival.source)
         await self._wait_children(pid)
         # CRIU looks at the process in /proc.
@@ -148,6 +151,7 @@ class Arrivals:
         async with self._standing.holding_children(arrival):
             with rewrite.lifting_signal_limit(pid, arrival.directory):
                 await self._restore_with_children(arrival)
+        self._family.restore_stops(pid, spec.children)
         arrival.save()
         faults.hit("arrival-ready", arrival.criu_pid)
 
@@ -330,8 +334,8 @@ class Arrivals:
         if file is None:
             return Answer(Verdict.REFUSED)
         try:
-            if file.opened:
-                fd = await asyncio.to_thread(open_on_root, file.opened, asker)
+            if file.opened and not (arrival.stood and arrival.stood.has(file)):
+                fd = await self._open_again(arrival, file, asker)
             else:
                 fd = await self._open(arrival, file)
         except OSError as error:
@@ -348,6 +352,18 @@ class Arrivals:
             arrival.reach(Stage.FAILED)
 
         self._tasks.spawn(watch())
+
+    async def _open_again(self, arrival: Arrival, file: File, asker: int) -> int:
+        """Open a file of the root that other nodes have open."""
+        assert file.opened
+        fd = await asyncio.to_thread(open_on_root, file.opened, asker)
+        if file.ghost and file.node:
+            with (
+                on_failure(lambda: os.close(fd)),
+                closing_fd(await self._open(arrival, file)) as by,
+            ):
+                flocks.lock_by(fd, by)
+        return fd
 
     async def _open(self, arrival: Arrival, file: File) -> int:
         """Return a descriptor for an open file of the process."""

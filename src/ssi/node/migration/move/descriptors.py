@@ -26,13 +26,14 @@ from ssi.node.migration.criu.barrier import LONGEST_ANSWER, make_ghost
 from ssi.node.migration.criu.criu import CannotMove
 from ssi.node.migration.criu.rewrite import FileType
 from ssi.node.migration.files import unlinked
+from ssi.node.migration.files.locks import list_locks
 from ssi.node.migration.move.spec import File
 from ssi.node.migration.obstacles import sockets
 from ssi.node.objects.relay.relays import Relays
 from ssi.node.objects.relay.saved import Saved, pass_descriptors, path_of
 from ssi.node.porter.frames import Kind
 from ssi.node.porter.opened import kind_of
-from ssi.node.process import positions
+from ssi.node.process import flocks, positions
 from ssi.node.process.bodies import FD_MASK
 from ssi.node.process.descriptors import describe_one, find_sharers, flags_of, is_same, list_open
 from ssi.node.process.device import PATH, Device, duplicated, duplicated_socket
@@ -88,8 +89,7 @@ class Files:
             entries.add(entry)
             flags, differs = flags_of(pid, fd), Message()
             if kind == FileType.REGULAR:
-                one = await asyncio.to_thread(describe_one, pid, fd, flags)
-                differs = {"ghost": "", "opened": one} if one.path else {}
+                differs = await self._describe_file(pid, body, fd, found)
             elif kind == FileType.EXTERNAL:
                 differs = await self._describe_handle(pid, body, fd, found)
             elif fd in halves:
@@ -110,6 +110,21 @@ class Files:
         unlinked.keep_mapped(directory, entries)
         rewrite.make_external(directory, entries)
         return found
+
+    async def _describe_file(self, pid: int, body: Body | None, fd: int, found: Sorted) -> Message:
+        """Return the fields of File for a shared file, with the ghost that performs its flock()."""
+        one = await asyncio.to_thread(describe_one, pid, fd, flags_of(pid, fd))
+        if not one.position:
+            return {"ghost": "", "opened": one} if one.path else {}
+        owner = Message()
+        if handle := flocks.find_locker(pid, fd):
+            owner = self._find_owner(handle, body, found)
+        elif not await asyncio.to_thread(_has_sharer, pid, fd):
+            owner = {"ghost": ""}
+        if not owner and any(lock.fd == fd for lock in list_locks(pid)):
+            reason = f"the process holds a lock of {one.path}, which others have open as well"
+            raise CannotMove(reason, number=errno.EBUSY)
+        return {**owner, "opened": one}
 
     async def _describe_handle(
         self, pid: int, body: Body | None, fd: int, found: Sorted
@@ -162,9 +177,9 @@ class Files:
         """Return the descriptors of `owner` that local processes other than `pid` have open."""
         found = set()
         others = set(list_people()) - self._locator.hidden - {pid}
-        for other, fd in await asyncio.to_thread(_list_remote, others):
+        for other, fd, shown in await asyncio.to_thread(_list_remote, others):
             with contextlib.suppress(OSError):
-                handle = await self._device.find_handle(other, fd)
+                handle = shown or await self._device.find_handle(other, fd)
                 if kind_of(handle) == Kind.FILE:
                     body, theirs = self._locator.bodies.of(handle)
                     found |= {theirs} if body is owner else set()
@@ -178,9 +193,23 @@ def refuse_descriptors(pid: int, halves: Collection[int]) -> None:
             pass_descriptors(far.fileno(), passes=False)
 
 
-def _list_remote(pids: Collection[int]) -> list[tuple[int, int]]:
-    """Return the descriptors of the remote device that processes have."""
-    return [(pid, fd) for pid in pids for fd, name in list_open(pid) if name == PATH]
+def _list_remote(pids: Collection[int]) -> list[tuple[int, int, int]]:
+    """Return the processes' descriptors that use the remote device, each with its handle.
+
+    A stock kernel does not show the handle, which is then 0.
+    """
+    found = []
+    for pid in pids:
+        for fd, name in list_open(pid):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                handle = flocks.find_locker(pid, fd) if name.startswith("/") else 0
+                if handle or name == PATH:
+                    found.append((pid, fd, handle))
+    return found
+
+
+def _has_sharer(pid: int, fd: int) -> bool:
+    return any(is_same(pid, fd, *other) for other in find_sharers(pid, [fd])[fd])
 
 
 def find_shared(pid: int) -> set[int]:

@@ -33,7 +33,7 @@ class File(Record):
     relay: bool = False
     """The file is a socket."""
     opened: Descriptor | None = None
-    """Set for a file of the root whose position other processes share."""
+    """Set for a file of the root whose position other processes share; `ghost` locks it."""
     pipe: Pipe | None = None
 
     def is_of(self, ghost: Ghost) -> bool:

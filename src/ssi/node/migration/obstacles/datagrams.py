@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""Unread messages in the Unix sockets of a frozen process that CRIU would lose.
+"""Unread messages in the Unix sockets of a process that CRIU would lose.
 
 CRIU takes an empty message for the end of the queue, and would lose it and all messages behind it.
 Peeking does not prove that there is none: the kernel shows an empty message only to the first peek.
 But the kernel charges the sender for each unread message, so an empty message is a charge that the
 other messages do not explain. A socket with a name has unknown senders, and so must be empty.
+
+Only a frozen process bears the peeks. For a running one, our kernel tells (unix-datagrams.patch).
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ import sys
 import termios
 from collections.abc import Iterator
 
-from ssi.node.base.smallfiles import is_readable
+from ssi.node.base.smallfiles import is_readable, read_record
 from ssi.node.migration.obstacles.sockets import ask_unix
 from ssi.node.process.descriptors import list_open
 from ssi.node.process.device import duplicated_socket
@@ -26,8 +28,8 @@ _SEND_BUFFER_FORCE, _PEEK_OFFSET = 32, 42
 _SIZE_ONLY = socket.MSG_PEEK | socket.MSG_TRUNC | socket.MSG_DONTWAIT
 
 
-def find_obstacles(pid: int) -> Iterator[str]:
-    """Yield each socket of a frozen process that may have an empty message; raises OSError."""
+def find_obstacles(pid: int, *, is_frozen: bool) -> Iterator[str]:
+    """Yield each socket of a process that may have an empty message; raises OSError."""
     names = ((fd, name) for fd, name in list_open(pid) if name.startswith("socket:"))
     fds = {int(name.removeprefix("socket:[").rstrip("]")): fd for fd, name in names}
     for inode, fd in fds.items():
@@ -39,10 +41,15 @@ def find_obstacles(pid: int) -> Iterator[str]:
             yield f"descriptor {fd} is the Unix socket {own.name} with unread datagrams"
         if (peer := own.peer) not in fds:
             continue
-        with duplicated_socket(pid, fd) as sender, duplicated_socket(pid, fds[peer]) as receiver:
-            charge = _read_charge(sender) if sender.type != socket.SOCK_STREAM else 0
-            if charge and charge > _measure_charge(_list_sizes(receiver)):
-                yield f"descriptor {fds[peer]} is a Unix socket with an unread empty message"
+        is_shown = "empty_message" in read_record(f"/proc/{pid}/fdinfo/{fds[peer]}")
+        if is_shown or (is_frozen and _has_sent_empty(pid, fd, fds[peer])):
+            yield f"descriptor {fds[peer]} is a Unix socket with an unread empty message"
+
+
+def _has_sent_empty(pid: int, fd: int, peer: int) -> bool:
+    with duplicated_socket(pid, fd) as sender, duplicated_socket(pid, peer) as receiver:
+        charge = _read_charge(sender) if sender.type != socket.SOCK_STREAM else 0
+        return charge > 0 and charge > _measure_charge(_list_sizes(receiver))
 
 
 def _is_readable(pid: int, fd: int) -> bool:

@@ -226,8 +226,7 @@ def _inspect(pid: int, usual: Usual, *, to_leave: bool) -> list[str]:
         found += [*_find_directory(pid), *_find_descriptors(pid, to_leave=to_leave)]
         found += [*_find_mappings(pid), *links.find_obstacles(pid)]
     found += [*unsupported.find_obstacles(pid), *sharing.find_obstacles(pid)]
-    if usual.tracer:
-        found += datagrams.find_obstacles(pid)
+    found += datagrams.find_obstacles(pid, is_frozen=bool(usual.tracer))
     return list(dict.fromkeys(found))
 
 

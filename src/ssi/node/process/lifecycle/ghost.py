@@ -70,7 +70,7 @@ class Ghost(Entry):
 
     SAVED = (
         "pid", "node", "start_time", "phase", "kind", "held", "adopted", "parent", "below",
-        "status", "left_by", "dropped", "users", "notify",
+        "status", "left_by", "dropped", "users", "notify", "counts",
     )  # fmt: skip
 
     pid: int
@@ -97,6 +97,8 @@ class Ghost(Entry):
     users: Users = field(default_factory=Users)
     notify: tuple[int, ...] = ()
     """The nodes that have yet to hear of a dead ghost's end."""
+    counts: dict[int, int] = field(default_factory=dict)
+    """For each child here, the number of the last stop that the ghost has reported."""
 
     connected: bool = False
     expected: bool = False
@@ -294,9 +296,11 @@ def _follow_change(ghost: Ghost, *, is_stopped: bool) -> Ghost:
     """Stop or continue the ghost. A ghost that has not connected may be about to stop."""
     followed = replace(ghost, change=None)
     if ghost.change == CONTINUED:
-        if is_stopped:
+        runs = ghost.connected and not ghost.stops
+        # A placeholder that runs may seem stopped to its parent (process/stops.py).
+        if is_stopped or (runs and ghost.kind is Kind.PLACEHOLDER):
             return on_resume(followed)
-        return followed if ghost.connected and not ghost.stops else ghost
+        return followed if runs else ghost
     if is_stopped or ghost.stops:
         return followed
     if not ghost.connected:
@@ -466,6 +470,13 @@ def on_child(ghost: Ghost, child: int, status: int, usage: Usage = ()) -> Ghost:
     return _post(replace(ghost, children={**ghost.children, child: change}), change)
 
 
+def on_child_stop(ghost: Ghost, child: int, status: int, count: int) -> Ghost:
+    """A child is in its stop number `count`; the ghost may have missed the continuation before."""
+    if count != ghost.counts.get(child, 1):
+        ghost = on_child(replace(ghost, counts={**ghost.counts, child: count}), child, CONTINUED)
+    return on_child(ghost, child, status)
+
+
 def on_reap(ghost: Ghost, child: int) -> Ghost:
     """The body has collected a child's end, or is not to hear of it."""
     return _order(ghost, Tell(Order.REAP, number=child))
@@ -479,7 +490,8 @@ def on_child_reaped(ghost: Ghost, child: int) -> Ghost:
 def on_drop(ghost: Ghost, child: int) -> Ghost:
     """The process below the ghost is no longer the body's child."""
     children = {pid: change for pid, change in ghost.children.items() if pid != child}
-    return replace(ghost, children=children, dropped=ghost.dropped | {child})
+    counts = {pid: count for pid, count in ghost.counts.items() if pid != child}
+    return replace(ghost, children=children, counts=counts, dropped=ghost.dropped | {child})
 
 
 def on_alone(ghost: Ghost) -> Ghost:

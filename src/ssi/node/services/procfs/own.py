@@ -109,7 +109,7 @@ class Own:
     async def answer(self, request: ListRows, call: Call) -> Report:
         """Send the rows changed since the caller's last request, or all rows."""
         # The scan outlives a reader that gives up, or each reader would begin it anew.
-        scan = asyncio.create_task(self.scan(request.missed))
+        scan = asyncio.create_task(self.scan(request.missed, afresh=request.afresh))
         while (await asyncio.wait({scan}, timeout=ALIVE_S))[1]:
             await call.send(Rows([]))
         await scan
@@ -138,11 +138,11 @@ class Own:
         for watched in self._watched.values():
             watched.close()
 
-    async def scan(self, missed: int = 0) -> None:
+    async def scan(self, missed: int = 0, *, afresh: bool = False) -> None:
         """Scan the processes for changes; a recent scan will do unless it lacks `missed`."""
         async with self._lock:
             is_new = missed and missed not in self._watched and Path(f"/proc/{missed}").exists()
-            if time.monotonic() - self._scanned < FRESH_S and not is_new:
+            if time.monotonic() - self._scanned < FRESH_S and not (is_new or afresh):
                 return
             self._number += 1
             hidden = {*self._locator.hidden, *self._locator.arriving}

@@ -138,3 +138,5 @@ class ListRows(Request[Report], kind="processes"):
     since: Natural
     missed: PidOrZero = 0
     """A process that the reader has not found, for which a recent scan may be too old."""
+    afresh: bool = False
+    """The reader's node has changed a process since its last request."""

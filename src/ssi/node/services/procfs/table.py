@@ -46,7 +46,7 @@ class Table:
         self._ics = ics
         self._on_change = on_change
         self._known: dict[int, _Known] = {}
-        self._asked = 0.0
+        self._began = self._asked = 0.0
         self._spared: dict[int, float] = {}
         """The time until which a thread does not wait for the nodes again."""
         self._refreshing: asyncio.Task[None] | None = None
@@ -80,6 +80,14 @@ class Table:
         # A cancelled caller must not cancel the request that other callers wait for.
         await asyncio.shield(self._refreshing)
 
+    async def refresh_since(self, moment_s: float) -> None:
+        """Like `refresh`, but the table then shows all that has happened before a moment."""
+        while self._began < moment_s:
+            self._refreshing = self._refreshing or self._begin_refresh(0, afresh=True)
+            await asyncio.shield(self._refreshing)
+            await asyncio.sleep(0)  # lets _end_refresh run
+        await self.refresh()
+
     async def refresh_sparingly(self, thread: int) -> None:
         """Like `refresh`, but a thread that has waited then goes on for twice as long."""
         began = time.monotonic()
@@ -104,28 +112,30 @@ class Table:
             self._refreshing = self._begin_refresh(pid)
             await self.refresh()
 
-    def _begin_refresh(self, missed: int) -> asyncio.Task[None]:
-        task = asyncio.create_task(self._ask_all(missed))
+    def _begin_refresh(self, missed: int, *, afresh: bool = False) -> asyncio.Task[None]:
+        if afresh:
+            self._began = time.monotonic()
+        task = asyncio.create_task(self._ask_all(ListRows("", 0, missed, afresh)))
         task.add_done_callback(self._end_refresh)
         return task
 
     def _end_refresh(self, _: asyncio.Task[None]) -> None:
         self._refreshing = None
 
-    async def _ask_all(self, missed: int) -> None:
+    async def _ask_all(self, request: ListRows) -> None:
         changed: set[int] = set()
         for node in self._known.keys() - self.others:
             changed |= self._known.pop(node).rows.keys()
-        for found in await asyncio.gather(*(self._ask(node, missed) for node in self.others)):
+        for found in await asyncio.gather(*(self._ask(node, request) for node in self.others)):
             changed |= set(found)
         self._asked = time.monotonic()
         if changed:
             await self._on_change(changed)
 
-    async def _ask(self, node: int, missed: int) -> Collection[int]:
+    async def _ask(self, node: int, request: ListRows) -> Collection[int]:
         """Ask one node; return the PIDs of the changed processes."""
         known = self._known.get(node, _Known())
-        request = ListRows(known.life, known.number, missed)
+        request = dataclasses.replace(request, life=known.life, since=known.number)
         silent_s = SILENT_S * find_slack(len(self.others))
         try:
             parts, report = await self._ics.collect(node, request, Rows, silent_s)

@@ -265,7 +265,7 @@ class Tree:
         handle, offset, size = request.reading
         if request.node == fuse.ROOT:
             if offset == 0 and handle == CLUSTER:
-                await self._table.refresh()
+                await self._table.refresh_since(self._locator.acted_s)
             return fuse.fill(self._list_root(offset, local=handle == LOCAL), size)
         if system_of(request.node) == SYSVIPC:
             tables = [(name.partition("/")[2], FILES) for name in TABLES]

@@ -1,0 +1,38 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""The limits of this kernel that would fail a restore in its last phase.
+
+By then a ghost has become the process for good, and the failure would kill the process.
+"""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+from ssi.node.base.processes import is_ending
+from ssi.node.base.smallfiles import read_text
+from ssi.node.migration.criu.criu import CannotMove
+from ssi.node.migration.criu.images import Image
+from ssi.node.migration.criu.rewrite import list_threads
+
+_MAPPINGS = 14
+"""A field of CRIU's images/mm.proto."""
+SPARE_THREADS, SPARE_MAPPINGS = 10, 100
+"""For CRIU itself."""
+
+
+def _check_limit(name: str, needed: int) -> None:
+    if needed > int(read_text(f"/proc/sys/{name.replace('.', '/')}")):
+        raise CannotMove(f"the target's {name} is below {needed}", number=errno.EAGAIN)
+
+
+def check_room(pid: int, directory: Path) -> None:
+    """Raise CannotMove if the threads or the mappings in these images do not fit here."""
+    threads = list_threads(directory)
+    for thread in threads:
+        if thread != pid and not is_ending(thread):
+            raise CannotMove(f"the ID of its thread {thread} is taken there", number=errno.EEXIST)
+    present = int(read_text("/proc/loadavg").split()[3].partition("/")[2])
+    _check_limit("kernel.threads-max", present + len(threads) + SPARE_THREADS)
+    (memory,) = Image(directory / f"mm-{pid}.img").entries
+    _check_limit("vm.max_map_count", len(memory.texts(_MAPPINGS)) + SPARE_MAPPINGS)

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: GPL-2.0-or-later
+"""A process that moves sees what a process sees that stays; else the move or the call fails."""
+
+import pytest
+
+from ssi.host.paths import TOP
+from support.marks import slowly
+
+pytestmark = pytest.mark.short
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        "collected_stops", "shared_flock", "spliced_pipes",
+        *slowly("pending_stops", "quick_stops", "full_connection", "closed_pair"),
+    ],
+)  # fmt: skip
+def test_the_output_is_that_of_one_node(trio, case):
+    words = "timeout", "90", "python3", "-uc", (TOP / "tests/programs/travels.py").read_text(), case
+    assert trio.run(1, *words, "2", "3", "1") == trio.run(1, *words)
+
+
+def test_an_ofd_lock_of_another_nodes_file_is_refused(trio):
+    script = "exec 9>/tmp/ofd; rm /tmp/ofd; onnode 2 flock --fcntl 9"
+    assert "No locks available" in trio.try_run(1, "sh", "-c", script).err
+
+
+def test_a_check_reports_an_empty_message(trio):
+    script = """\
+import os, socket, subprocess
+pair = socket.socketpair(type=socket.SOCK_DGRAM)
+pair[0].send(b"first"), pair[0].send(b"")
+subprocess.run(["migrate", "--check", str(os.getpid())], stderr=1)
+"""
+    assert "unread empty message" in trio.python(1, script)
+
+
+CROWDED = """\
+import os, subprocess, sys, threading
+subprocess.run(["migrate", "2", str(os.getpid())], check=True)
+for _ in range(200):
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
+print(flush=True)
+input()
+subprocess.run(["migrate", "1", str(os.getpid())], stderr=1)
+print(os.uname().nodename)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "low"), [("kernel.threads-max", 200), ("vm.max_map_count", 400)])
+def test_a_process_stays_away_from_a_home_without_room(trio, name, low):
+    process = trio.start(1, "python3", "-c", CROWDED)
+    process.stdout.readline()
+    before = trio.run(1, "sysctl", "-n", name).strip()
+    trio.run(1, "sysctl", f"{name}={low}")
+    try:
+        said = process.communicate(b"\n", timeout=120)[0].decode()
+    finally:
+        trio.run(1, "sysctl", f"{name}={before}")
+    assert (process.returncode, name in said, said.split()[-1:]) == (0, True, ["node2"]), said
+
+
+FILLS = """\
+import contextlib, os, socket, subprocess
+server, ends = socket.create_server(("127.0.0.1", 0)), []
+for _ in range(2):
+    ends += socket.create_connection(server.getsockname()), server.accept()[0]
+for end in ends:
+    with contextlib.suppress(BlockingIOError):
+        while end.send(bytes(65536), socket.MSG_DONTWAIT):
+            pass
+subprocess.run(["migrate", "2", str(os.getpid())], stderr=1)
+print(os.uname().nodename)
+"""
+
+
+@pytest.mark.slow
+def test_a_node_without_room_for_tcp_buffers_says_so(trio):
+    before = trio.run(2, "sysctl", "-n", "net.ipv4.tcp_mem").strip()
+    trio.run(2, "sysctl", "net.ipv4.tcp_mem=800 800 800")
+    try:
+        said = trio.python(1, FILLS)
+    finally:
+        trio.run(2, "sysctl", f"net.ipv4.tcp_mem={before}")
+    assert said.endswith("(net.ipv4.tcp_mem)\nnode1\n")
