@@ -158,11 +158,6 @@ static void take_state(const struct ghost_order *order)
 
 /* -- signals ---------------------------------------------------------------------------------- */
 
-static void report_child(pid_t pid, int status)
-{
-	report(GHOST_CHILD, (uint64_t)pid, status, NULL, 0);
-}
-
 static void reap(uint64_t child)
 {
 	const bool has_others = reap_child((pid_t)child);
@@ -234,8 +229,10 @@ static void raise_untaken(void)
 	}
 }
 
+static bool children_changed;
+
 /* Signals for which the ghost has no room stay pending in the kernel. */
-static void take_signals(void)
+static void read_signals(void)
 {
 	struct signalfd_siginfo info;
 
@@ -256,9 +253,24 @@ static void take_signals(void)
 		if (is_fatal((int)info.ssi_signo))
 			raise_signal((int)info.ssi_signo);
 		if (info.ssi_signo == SIGCHLD && info.ssi_code > 0)
-			scan_children(report_child);
+			children_changed = true;
 		else
 			report_signal(&info);
+	}
+}
+
+/* The body must get a child's signals before it hears of the child's end. */
+static void report_child(pid_t pid, int status)
+{
+	read_signals();
+	report(GHOST_CHILD, (uint64_t)pid, status, NULL, 0);
+}
+
+static void report_children(void)
+{
+	while (children_changed) {
+		children_changed = false;
+		scan_children(report_child);
 	}
 }
 
@@ -353,13 +365,13 @@ static int connect_daemon(void)
 		daemon_fd = fd;
 	else
 		close(fd);
-	if (reap_child(0))
-		scan_children(report_child);
 	/* The previous ssid may have been killed before receiving the report. */
 	if (orphaned)
 		report(GHOST_ORPHAN, 0, 0, NULL, 0);
 	for (size_t i = 0; i < untaken_count; i++)
 		report(GHOST_SIGNAL, untaken[i].id, 0, &untaken[i].info, sizeof(untaken[i].info));
+	children_changed = reap_child(0);
+	report_children();
 	return 0;
 }
 
@@ -500,7 +512,8 @@ static bool step(char **argv, int argc)
 		return true;
 	/* The command may run already and have a handler: ssid hears of the start a moment later. */
 	if (pollers[1].revents && (started || poll(pollers, 1, STARTS_MS) <= 0))
-		take_signals();
+		read_signals();
+	report_children();
 	if (!pollers[0].revents)
 		return true;
 	if (local_receive(daemon_fd, &frame))

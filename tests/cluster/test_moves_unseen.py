@@ -4,6 +4,7 @@
 import pytest
 
 from ssi.host.paths import TOP
+from support.clusters import run_in_ramdisk
 from support.marks import slowly
 
 pytestmark = pytest.mark.short
@@ -34,6 +35,27 @@ pair[0].send(b"first"), pair[0].send(b"")
 subprocess.run(["migrate", "--check", str(os.getpid())], stderr=1)
 """
     assert "unread empty message" in trio.python(1, script)
+
+
+AWAITS = """\
+import os, signal, subprocess
+signal.pthread_sigmask(signal.SIG_BLOCK, range(40, 60))
+child = subprocess.Popen(["sh", "-c", "read line; for n in $(seq 40 59); do kill -$n $PPID; done"])
+subprocess.run(["migrate", "2", str(os.getpid())], check=True)
+print(os.getpid(), child.pid, flush=True)
+child.wait()
+print(len(signal.sigpending()))
+"""
+
+
+def test_a_childs_signals_arrive_before_its_end(trio):
+    parent = trio.start(1, "python3", "-c", AWAITS)
+    ghost, child = parent.stdout.readline().decode().split()
+    run_in_ramdisk(trio, 1, f"kill -STOP {ghost}")
+    parent.stdin.close()
+    trio.node(1).wait_until("grep", "State:.Z", f"/proc/{child}/status")
+    run_in_ramdisk(trio, 1, f"kill -CONT {ghost}")
+    assert parent.stdout.read() == b"20\n"
 
 
 CROWDED = """\
