@@ -210,7 +210,8 @@ class Supervisor:
         pids.discard(request.choice.leader)
         # The ghost at home counts for a process that has moved.
         locator = self._locator
-        homes = {one.pid for one in locator.ghosts if one.body_node and origin_of(one.pid) == node}
+        away = (one.pid for one in locator.ghosts if one.body_node and not one.is_keeper)
+        homes = {pid for pid in away if origin_of(pid) == node}
         skipped = (locator.hidden | {body.pid for body in locator.bodies.all}) - homes
         pid = await by_own_thread(lambda: _find_main(pids, skipped, request.pid))
         return Process(pid, find_start(pid), node=node) if pid else None

@@ -158,6 +158,11 @@ class Ghost(Entry):
         """The body's node; 0 if the parent sees the process end."""
         return self.node if self.status is None and not self.over else 0
 
+    @property
+    def is_keeper(self) -> bool:
+        """Whether this ghost only keeps descriptors, for the processes that its body has left."""
+        return self.kind is Kind.GHOST and (self.left_by >= 0 or self.users.ended)
+
     def stands_below(self, parent: int) -> bool:
         """Return whether this is a placeholder, and a child of `parent`."""
         return self.kind is Kind.PLACEHOLDER and self.parent == parent and self.found_by != 0
