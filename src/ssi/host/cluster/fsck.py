@@ -16,6 +16,9 @@ _HARMLESS = re.compile(
     # Blocks that no file has, such as those of a deleted file that a crashed node had open.
     | Block\ .*\ but\ FSCK\ saw\ 0\ \(free\) | Bitmap\ at\ block\ .*\ left\ inconsistent
     | RG\ .*\ count\ inconsistent:\ .* | Resource\ group\ counts\ left\ inconsistent
+    # A file whose creation a crash has cut short. A name for that block would add other lines.
+    | Found\ invalid\ inode\ at\ block\ .* | Block\ .*\ was\ 'DINODE',\ should\ be\ FREE\.
+    | The\ bitmap\ inconsistency\ was\ ignored\.
     # The sums for `df`.
     | The\ statfs\ file\ (is\ wrong:|was\ not\ fixed\.) | \w+\ statfs\ values:
     | (blocks|free|dinodes):\ .*
