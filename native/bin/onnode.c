@@ -57,7 +57,7 @@ static struct local_frame frame;
 static const char *name;
 static int daemon_fd = -1, signals;
 static pid_t parent;
-static bool orphaned, started, places;
+static bool orphaned, started, has_moved, places;
 static struct ghost_hello hello;
 static char *request;
 static size_t request_size;	/* without the first report, which follows it */
@@ -238,6 +238,9 @@ static void read_signals(void)
 
 	while (untaken_count < MAX_UNTAKEN && read(signals, &info, sizeof(info)) == sizeof(info)) {
 		if (info.ssi_code == SI_QUEUE && !info.ssi_uid && info.ssi_int == GHOST_OWN_SIGNAL)
+			continue;
+		/* The alarm has moved with the body, and has expired here too before leave_rest(). */
+		if (has_moved && info.ssi_signo == SIGALRM && info.ssi_code == SI_KERNEL)
 			continue;
 		if (info.ssi_signo == DEATH_NOTICE && getppid() != parent) {
 			parent = getppid();
@@ -574,7 +577,7 @@ int main(int argc, char **argv)
 	name = slash ? slash + 1 : argv[0];
 	places = !strcmp(name, "place") && argc > PLACED;
 	/* The command of a process that has become its own ghost runs. */
-	started = kept;
+	started = has_moved = kept;
 	if (kept)
 		leave_rest(kept);
 	take_over_signals();

@@ -23,6 +23,7 @@
 
 #include "client.h"
 #include "become.h"
+#include "expiries.h"
 #include "pagesource.h"
 #include "loose.h"
 #include "move.h"
@@ -150,7 +151,9 @@ static void leave(int stage, int result)
 
 	if (stage != STAGE_DUMP || result || !held || !getenv(MOVE_VARIABLE))
 		return;
-	kept = keep();
+	kept = save_expiries(held);
+	if (!kept)
+		kept = keep();
 	verdict = ask(MOVE_DUMPED, kept);
 	/* From here on the process ends, and the keeper's memory must stay unchanged. */
 	if (kept > 0 && verdict != MOVE_CONTINUE)

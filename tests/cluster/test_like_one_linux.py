@@ -24,7 +24,7 @@ COMMANDS = {
     """'onnode -p 1 python3 /root/suite.py results stays "$@"' - "$@" """,
     "moved": 'python3 /root/suite.py results moved "$@" >moves && [ "$(cat moves)" -gt 0 ]',
 }
-TIMED = re.compile(r"Timerfd|leak_fast_process|reentrant_write|timeout|Timeout")
+TIMED = re.compile(r"Timerfd|leak_fast_process|timeout|Timeout")
 """These tests allow less time for a step than a move or a start on another node takes."""
 
 

@@ -9,6 +9,7 @@ import ctypes
 import fcntl
 import itertools
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -55,6 +56,31 @@ def quick_stops():
             move()
         child.send_signal(signal.SIGCONT)
     child.kill()
+
+
+def count_expiries(arm, is_armed):
+    """Have timers expire at all moments of moves; print whether one was lost or came twice."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+    script = 'for node; do migrate "$node" $PPID || exit; sleep 0.2; done'
+    with subprocess.Popen(["sh", "-c", script, "sh", *sys.argv[2:] * 4]) as mover:
+        while mover.poll() is None:
+            arm(random.uniform(0.001, 0.12))
+            if not signal.sigtimedwait([signal.SIGALRM], 20) or is_armed():
+                print("twice" if is_armed() else "lost")
+    print(mover.returncode)
+
+
+def alarms():
+    count_expiries(lambda time: signal.setitimer(0, time), lambda: signal.getitimer(0)[0])
+
+
+def posix_timers():
+    libc, timer, times = ctypes.CDLL(None), ctypes.c_void_p(), (ctypes.c_long * 4)()
+    libc.timer_create(1, None, ctypes.byref(timer))
+    count_expiries(
+        lambda time: libc.timer_settime(timer, 0, type(times)(0, 0, 0, int(time * 1e9)), None),
+        lambda: libc.timer_gettime(timer, times) or any(times),
+    )
 
 
 def is_locked(name):

@@ -20,6 +20,7 @@ from ssi.node.base.processes import find_flagged
 from ssi.node.base.smallfiles import write_bytes
 from ssi.node.migration.criu import waits
 from ssi.node.migration.criu.clocks import SECOND, Clocks, read_clocks
+from ssi.node.migration.criu.expiries import add_expiries
 from ssi.node.migration.criu.images import Fields, Image, edit, read
 from ssi.node.process.signals import make_info
 
@@ -218,6 +219,7 @@ def free_terminals(directory: Path, fds: Collection[int]) -> list[tuple[int, int
 def free_process(pid: int, directory: Path) -> Clocks:
     """Make the images of a process that is held here fit for another node; return its clocks."""
     free_from_node(directory)
+    add_expiries(pid, directory)
     note_advice(pid, directory)
     clocks = read_clocks(pid)
     waits.leave(directory, clocks)
