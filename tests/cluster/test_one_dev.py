@@ -105,7 +105,7 @@ def own(ssi: Ssi) -> Iterator[Cluster]:
 
 def set_up(cluster: Cluster, node: int) -> None:
     """Give a node a block device that has its number in it."""
-    disk = "/run/disk"
+    disk = "/run/node/disk"
     script = f"printf node{node} >{disk}; truncate -s {SIZE} {disk}; losetup {DISK} {disk}"
     cluster.run(node, "sh", "-c", script)
 

@@ -64,7 +64,7 @@ def count_expiries(arm, is_armed):
     script = 'for node; do migrate "$node" $PPID || exit; sleep 0.2; done'
     with subprocess.Popen(["sh", "-c", script, "sh", *sys.argv[2:] * 4]) as mover:
         while mover.poll() is None:
-            arm(random.uniform(0.001, 0.12))
+            arm(random.uniform(0.001, 0.6))
             if not signal.sigtimedwait([signal.SIGALRM], 20) or is_armed():
                 print("twice" if is_armed() else "lost")
     print(mover.returncode)

@@ -97,7 +97,10 @@ PRODUCTS = (
     Product("usr/lib/ssi/attach", _list_c("bin/attach"), STATIC),
     Product(
         f"{CRIU}/ssi.so",
-        _list_c("criu/plugin criu/expiries criu/become criu/loose criu/pagesource criu/transfer " + _TRACER),
+        _list_c(
+            "criu/plugin criu/expiries criu/become criu/loose criu/pagesource criu/transfer "
+            + _TRACER
+        ),
         SHARED,
     ),
     Product(
