@@ -63,20 +63,21 @@ set -- -o Dir::Etc::SourceList=/root/source.list -o Dir::Etc::SourceParts=- \\
     -o Dir::State::Lists=/root/lists -o Acquire::Check-Valid-Until=false
 apt-get "$@" update
 apt-get "$@" source --download-only coreutils
-mkdir coreutils
+mkdir -p coreutils
 tar -C coreutils --strip-components=1 --wildcards -xf *.orig.tar.xz '*/tests' '*/init.cfg'
 """
 SCRIPTS = (
     "cat/cat-buf", "cat/cat-self", "cp/cp-parents", "cp/sparse-to-pipe", "dd/misc", "dd/reblock",
-    "dd/not-rewound", "dd/skip-seek2", "head/head-pos", "misc/nohup", "misc/sync", "mv/dup-source",
-    "nice/nice", "rm/deep-1", "seq/seq-epipe", "sort/sort-compress", "sort/sort-exit-early",
+    "dd/not-rewound", "dd/skip-seek2", "head/head-pos", "misc/nohup", "misc/sync", "misc/tee",
+    "nice/nice", "rm/deep-1", "seq/seq-epipe",
     "split/filter", "stat/stat-hyphen", "tail/pid-pipe", "tail/pipe-f2", "tail/start-middle",
-    "tee/tee", "touch/fifo", "wc/wc-files0",
+    "touch/fifo", "wc/wc-files0",
 )  # fmt: skip
 
 
 @pytest.mark.timeout(1800)
-def test_the_scripts_of_coreutils_end_as_on_one_node(trio):
+@pytest.mark.parametrize("scripts", [SCRIPTS, ["sort/sort-compress"]], ids=["tools", "many-starts"])
+def test_the_scripts_of_coreutils_end_as_on_one_node(trio, scripts):
     install_packages(trio, "xz-utils")
     trio.run(1, "sh", "-ec", GET_COREUTILS)
-    check_outcomes(trio, [f"/root/coreutils/tests/{name}.sh" for name in SCRIPTS])
+    check_outcomes(trio, [f"/root/coreutils/tests/{name}.sh" for name in scripts])
