@@ -37,6 +37,7 @@ from ssi.node.process.lifecycle.users import Users
 from ssi.node.process.location import Locator
 from ssi.node.process.orders import is_final
 from ssi.node.process.stops import Stops, read_stops, restore_stops
+from ssi.node.process.waking import is_stranger
 from ssi.node.userland.launcher import wait_freed
 
 REMEMBERED = 1000
@@ -123,6 +124,10 @@ class Family:
             self._retire(ghost)
 
     def _retire(self, ghost: Ghost) -> None:
+        if not ghost.start_time and is_stranger(ghost.pid):
+            # CRIU has not made the placeholder, and the child's stand-in or body has come instead.
+            self._ghosts.apply(ghost, life.on_forget)
+            return
         self._ghosts.apply(ghost, life.on_retire, has_children=bool(list_children(ghost.pid)))
 
     def _list_placeholders(self, parent: int) -> list[Ghost]:

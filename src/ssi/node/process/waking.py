@@ -40,6 +40,14 @@ def _is_ghost(pid: int) -> bool:
         return False
 
 
+def is_stranger(pid: int) -> bool:
+    """Return whether a process has the PID that is no ghost, and no fork of CRIU to become one."""
+    try:
+        return Path(f"/proc/{pid}/comm").read_bytes() not in {b"criu\n", b"onnode\n"}
+    except OSError:
+        return False
+
+
 def is_stopped(pid: int) -> bool:
     """Return whether a process is there, and stopped."""
     return state_of(pid) == "T"
