@@ -91,6 +91,7 @@ server, ends = socket.create_server(("127.0.0.1", 0)), []
 for _ in range(2):
     ends += socket.create_connection(server.getsockname()), server.accept()[0]
 for end in ends:
+    end.setsockopt(socket.SOL_SOCKET, 32, 1 << 20)  # SO_SNDBUFFORCE
     with contextlib.suppress(BlockingIOError):
         while end.send(bytes(65536), socket.MSG_DONTWAIT):
             pass
