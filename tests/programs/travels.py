@@ -104,6 +104,16 @@ def shared_flock():
             fcntl.flock(file, fcntl.LOCK_UN)
 
 
+def left_writer():
+    """The writer stays on the first node, which its parent visits twice with the same pipe."""
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as reader:
+        move()
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=reader.stdin) as writer:
+            for _ in range(3):
+                move()
+            writer.stdin.write(b"the end follows\n")
+
+
 def fill(sender, piece):
     """Return how many bytes the socket has taken until its buffers were full."""
     sent = 0

@@ -194,10 +194,19 @@ class Bodies(Driver[Body]):
         """Enter an arriving body that replaces its remnant or placeholder."""
         for body in self:
             if body.phase is Phase.LEFT and body.pid == pid:
-                self.apply(body, life.on_reclaim, new)
+                self._reclaim(body, new)
                 return body
         new = dataclasses.replace(new, job="", pid=pid, start_time=start_of(pid))
         return self.expect(new.do(Do.WATCH))
+
+    def _reclaim(self, body: Body, new: Body) -> None:
+        if body.id == new.id or not (body.is_used or body.closing):
+            self.apply(body, life.on_reclaim, new)
+            return
+        left = life.split_handles(body)
+        self.apply(body, life.on_new_ghost, new)
+        self._by_serial[body.serial] = body
+        self.add(left)
 
     def expect_for_stand_in(self, new: Body, one: StandIn) -> Body:
         """Enter an arriving body that replaces its stand-in and takes the stand-in's children."""

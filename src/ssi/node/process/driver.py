@@ -66,7 +66,10 @@ class Driver(Table[R]):
 
     def _save_or_act(self, record: R, effect: Effect) -> None:
         if effect is Do.SAVE:
-            path = self._files.setdefault(record, f"{self._directory}/{record.id}")
+            path = f"{self._directory}/{record.id}"
+            if (before := self._files.get(record, path)) != path:
+                Path(before).rename(path)  # another record may get the former ID
+            self._files[record] = path
             write_line(path, wire.encode(record.dump()))
             return
         if effect is Do.REMOVE and record in self._files:

@@ -240,6 +240,19 @@ def on_reclaim(body: Body, new: Body) -> Body:
     )  # fmt: skip
 
 
+def split_handles(body: Body) -> Body:
+    """Return a record for the handles that a process has left here, and that keep their ghost."""
+    return Body(
+        body.id, body.home, body.serial, Phase.OVER, job="", handles=body.handles, twins=body.twins,
+        closing=body.closing,
+    )  # fmt: skip
+
+
+def on_new_ghost(body: Body, new: Body) -> Body:
+    """As `on_reclaim`, for a process that has been at home since, and so has another ghost."""
+    return replace(on_reclaim(body, new), serial=new.serial, handles={}, twins={})
+
+
 def on_place(body: Body, parent: int) -> Body:
     """The body is to be born below the stand-in `parent`."""
     return replace(body, parent=parent)
