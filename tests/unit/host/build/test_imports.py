@@ -14,6 +14,7 @@ import posixpath
 import subprocess
 import tarfile
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import zstandard
@@ -22,6 +23,8 @@ from hypothesis import strategies as st
 
 from ssi.common.errors import BuildError
 from ssi.host.build.imports.fitting import import_root
+from ssi.host.build.options import BuildOptions
+from ssi.host.build.root import root_artifact
 from support.tree import find_tool
 
 PACKERS = [bytes, gzip.compress, bz2.compress, lzma.compress, zstandard.compress]
@@ -262,3 +265,27 @@ def test_an_image_that_was_pulled_on_arm_gets_the_hint(merge):
     with pytest.raises(BuildError, match="arm64") as refusal:
         merge(make_image(GOOD, architectures=["arm64", "amd64"], edit=pull_the_first))
     assert "--platform" in refusal.value.hint
+
+
+WANTS = "etc/systemd/system/multi-user.target.wants"
+
+
+@pytest.mark.parametrize(
+    ("links", "notes"),
+    [
+        ([], []),
+        (
+            ["etc/rc2.d/S01networking", "etc/rc3.d/S02networking", f"{WANTS}/multipathd.service"],
+            ["disabled, as they would disturb a node: multipathd, networking"],
+        ),
+    ],
+)
+def test_an_import_names_the_services_that_it_disables(tmp_path, monkeypatch, links, notes):
+    monkeypatch.setattr("ssi.host.build.root.install", Mock())
+    origin, software, said = tmp_path / "origin", tmp_path / "software", []
+    origin.write_bytes(make_tar(f"{WANTS}/cron.service>/x", *(f"{link}>/x" for link in links)))
+    software.write_bytes(make_tar("./etc/hosts"))
+    options = BuildOptions(origin=origin, size_mib=256)
+    root = root_artifact(options, Mock(), Mock(), Mock(path=software), Mock())
+    root.build(tmp_path, Mock(note=said.append))
+    assert said == notes

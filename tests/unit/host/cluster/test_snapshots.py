@@ -6,10 +6,12 @@ import errno
 import itertools
 import os
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 
 from ssi.cli.main import main
+from ssi.common.errors import SsiError
 from ssi.host.cluster import snapshots
 from ssi.host.cluster.kept import list_disks, settle_disks
 from ssi.host.cluster.spec import ClusterPlace, ClusterSpec
@@ -125,3 +127,14 @@ def test_each_step_of_a_restore_is_on_the_disk_before_the_next(place, monkeypatc
         ("10001", OLD, True),
         ("incoming", OLD, False),
     ]
+
+
+def test_a_failed_sync_of_a_node_leaves_the_old_snapshot(place, monkeypatch):
+    status = {"paused": "", "nodes": [{"node": 1}, {"node": 2}]}
+    monkeypatch.setattr(snapshots, "listens", lambda _: True)
+    monkeypatch.setattr(snapshots, "talking", MagicMock())
+    monkeypatch.setattr(snapshots, "ask", lambda *_: status)
+    monkeypatch.setattr(snapshots, "run_command", lambda _place, node, *_: int(node == 2))
+    with pytest.raises(SsiError, match="node2: sync has ended with status 1"):
+        snapshots.save(place, "one")
+    assert read(place.snapshots / "one") == OLD

@@ -23,3 +23,14 @@ def test_an_unfinished_replacement_is_no_record(
         (directory / name).write_bytes(wire.encode(Peer("2", used=frozenset({used})).dump()))
     assert [peer.used for peer in driver.Driver(Peer, "peers", Mock())] == [{7}]
     assert [path.name for path in directory.iterdir()] == ["2"]
+
+
+@pytest.mark.parametrize("text", ['{"id": "3", "us', '{"id": "3", "used": 7}\n'])
+def test_an_unreadable_record_is_logged_and_the_others_count(tmp_path, monkeypatch, caplog, text):
+    monkeypatch.setattr(driver, "DIRECTORY", tmp_path)
+    (directory := tmp_path / "peers").mkdir()
+    (directory / "2").write_bytes(wire.encode(Peer("2").dump()))
+    (directory / "3").write_text(text)
+    assert [peer.id for peer in driver.Driver(Peer, "peers", Mock())] == ["2"]
+    assert caplog.messages == [f"the record {directory}/3 is dropped"]
+    assert not (directory / "3").exists()

@@ -112,3 +112,10 @@ def test_what_comes_from_other_nodes_is_checked(item: dict[str, str]) -> None:
         return
     assert "/" not in entry.id
     assert entry.is_for(1, 1) in {True, False}
+
+
+@pytest.mark.parametrize("name", ["ssh", "sshd"])
+def test_each_node_runs_the_ssh_server_under_either_name(name: str) -> None:
+    table = parse_inittab((TOP / "image/rootfs/tree/etc/inittab.ssi").read_text())
+    naming = [entry for entry in table.entries if name in entry.command.split()]
+    assert [(entry.action, entry.where) for entry in naming] == [("service", "all")]
