@@ -207,6 +207,12 @@ try:
         servers.append(listen(port))
 except OSError as error:
     print(error.errno, end=" ")
+refused = socket.socket(type=socket.SOCK_DGRAM)
+for _ in range(2):
+    try:
+        refused.bind(("127.0.0.1", 19000))
+    except OSError as error:
+        print(error.errno, end=" ")
 print(port + 1, flush=True)
 input()
 """
@@ -216,7 +222,7 @@ def test_a_port_that_other_nodes_would_not_reach_is_refused(trio):
     server = trio.start(2, "python3", "-c", LISTENS_A_LOT)
     *errors, last = map(int, server.stdout.readline().split())
     try:
-        assert errors == [errno.ENOBUFS]
+        assert errors == [errno.ENOBUFS] * 3
         for port in 21000, last:
             trio.run(1, "bash", "-c", f": </dev/tcp/127.0.0.1/{port}")
     finally:

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.short
     [
         "collected_stops", "shared_flock", "spliced_pipes",
         *slowly("pending_stops", "quick_stops", "full_connection", "closed_pair"),
-        *slowly("alarms", "posix_timers", "left_writer"),
+        *slowly("alarms", "posix_timers", "left_writer", "spliced_to_limit"),
     ],
 )  # fmt: skip
 def test_the_output_is_that_of_one_node(trio, case):

@@ -74,6 +74,27 @@ def test_a_direct_read_into_shared_memory_is_not_lost(trio: Cluster) -> None:
     assert disturber.wait() == 0
 
 
+PINS = """
+import ctypes, mmap, os
+memory, data = mmap.mmap(os.open("/dev/shm/pinned", os.O_RDWR), 0), bytearray(4 << 20)
+def vector(buffer):
+    return (ctypes.c_size_t * 2)(ctypes.addressof(ctypes.c_char.from_buffer(buffer)), len(data))
+while memory[-1] < 5:
+    data[:] = bytes([1 + data[0] % 2]) * len(data)
+    done = ctypes.CDLL(None).process_vm_writev(os.getpid(), vector(data), 1, vector(memory), 1, 0)
+    assert (done, memory[:len(data)] == data) == (len(data), True), done
+    memory[-2] = 1
+    memory.flush()
+"""
+
+
+def test_a_call_that_pins_many_pages_waits_for_no_node_that_waits_for_them(trio):
+    trio.run(1, "truncate", "-s", "5M", "/dev/shm/pinned")
+    disturber = trio.start_python(2, DISTURBS.replace("buffer", "pinned").replace("100", "5"))
+    assert trio.try_run(1, "python3", "-c", PINS, timeout_s=90).status == 0
+    assert disturber.wait() == 0
+
+
 def test_python_shares_memory(trio: Cluster) -> None:
     make = (
         "from multiprocessing import shared_memory, resource_tracker as t;"

@@ -10,6 +10,7 @@ import fcntl
 import itertools
 import os
 import random
+import resource
 import signal
 import socket
 import subprocess
@@ -138,7 +139,7 @@ def full_connection():
 
 
 SENDS = """\
-import socket, time
+import select, socket, time
 input()
 sender = socket.socket(fileno=2)
 try:
@@ -146,6 +147,7 @@ try:
         time.sleep(0.1)
 except OSError as error:
     print(error)
+print("unread:", len(select.select([sender], [], [], 2)[0]))
 """
 
 
@@ -170,6 +172,16 @@ def spliced_pipes():
             print(os.splice(back, file.fileno(), 1 << 20), file.tell())
             print(os.splice(file.fileno(), to, 1 << 20, offset_src=5), file.tell())
             print(ctypes.CDLL(None).vmsplice(back, vector, 1, 0), data.value)
+
+
+def spliced_to_limit():
+    with subprocess.Popen(["cat"], stdin=-1, stdout=-1, bufsize=0) as child:
+        move()
+        child.stdin.write(b"more than fits")
+        resource.setrlimit(resource.RLIMIT_FSIZE, (5, 5))
+        with tempfile.TemporaryFile(buffering=0) as file:
+            print(os.splice(child.stdout.fileno(), file.fileno(), 100), file.tell())
+        print(child.stdout.read(100))
 
 
 globals()[sys.argv[1]]()
