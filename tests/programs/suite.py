@@ -8,16 +8,23 @@ With "moved", the tests' processes are moved all the time, as far as they can mo
 
 import itertools
 import os
+import signal
 import subprocess
 import sys
 import time
 import unittest
+
+ALARM = signal.alarm
 
 
 class Result(unittest.TestResult):
     def startTest(self, test):
         super().startTest(test)
         self.began = time.monotonic()
+        # These tests copy 4 MB between alarm(1) and their write, and hang if the alarm comes first.
+        # A move during that copy can take 2 s.
+        is_short = "SUITE_MOVES" in os.environ and "test_interrupted_write" in test.id()
+        signal.alarm = (lambda seconds: ALARM(10 * seconds)) if is_short else ALARM
         for found in self.errors, self.failures, self.skipped:
             found.clear()
 
@@ -65,6 +72,7 @@ if __name__ == "__main__":
     RESULTS, how, *modules = sys.argv[1:]
     if how == "moved":
         words = [sys.executable, sys.argv[0], RESULTS, "stays", *modules]
+        os.environ["SUITE_MOVES"] = "1"
         with subprocess.Popen(words, stdout=sys.stderr) as runner:
             print(move_all(runner))
         sys.exit(runner.returncode)
