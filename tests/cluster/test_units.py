@@ -434,7 +434,10 @@ def test_timers_go_on_after_a_failover_as_if_there_were_none(trio: Cluster) -> N
     write_unit(trio, "often.timer", "OnBootSec=1", "OnUnitActiveSec=3")
     write_unit(trio, "once.timer", "OnActiveSec=100ms")
     must(trio, "start often.timer once.timer")
-    wait_until(lambda: len(read(trio, "/srv/often")) > 1, "the timer repeats")
+    wait_until(lambda: read(trio, "/srv/once"), "the timer elapses")
+    must(trio, "start once.timer")  # changes nothing, as the timer is active
+    count = len(read(trio, "/srv/often"))
+    wait_until(lambda: len(read(trio, "/srv/often")) > count + 1, "the timer repeats")
     [first] = read(trio, "/srv/once")
     node = int(first.removeprefix("node"))
     trio.crash(node)

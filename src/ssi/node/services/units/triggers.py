@@ -29,6 +29,9 @@ from ssi.node.userland.inside import in_userland
 CLOCK_S = 60.0
 """A timer notices within this time that the clock was set."""
 
+AGAIN_S = 5.0
+"""An order is repeated after this time if ssid could not read the units."""
+
 PAUSE_S = 1.0
 """A socket or OnFailure= starts a service that fails no more often than this."""
 
@@ -60,48 +63,71 @@ def _runs(cluster: Cluster, service: str) -> bool:
     )
 
 
-async def _start_once(cluster: Cluster, service: str, serial: int) -> None:
-    """Order a start, unless a killed ssid or a dead node has given an order from `serial` on."""
+async def _start(runner: Runner, cluster: Cluster, name: str) -> None:
+    """Order a unit's start, and log a refusal. An order that has timed out still takes effect."""
+    while True:
+        try:
+            await give(cluster, Verb.START, [name], is_manual=False)
+        except SsiError as error:
+            runner.log(f"starting {name}: {error}")
+        except OSError as error:
+            runner.log(f"starting {name}: {error}; trying again")
+            await asyncio.sleep(AGAIN_S)
+            continue
+        return
+
+
+async def _save(runner: Runner, times: Times) -> Times:
+    await in_userland(partial(stamps.write_record, runner.name, times))
+    return times
+
+
+async def _elapse(runner: Runner, cluster: Cluster, times: Times) -> None:
+    """Order the owed start, unless a killed ssid or a dead node has given that order."""
+    service = runner.run.unit.triggered
     order = cluster.state.services.orders.get(service)
-    if not order or order.serial < serial:
-        await give(cluster, Verb.START, [service], is_manual=False)
+    if not order or order.serial < times.owed:
+        await _start(runner, cluster, service)
+    await in_userland(partial(stamps.write_stamp, runner.name, times.elapsed))
 
 
-async def follow_timer(runner: Runner, cluster: Cluster) -> None:
+async def follow_timer(runner: Runner, cluster: Cluster, changes: Changes) -> None:
     """Start the timer's service each time that the timer elapses, until cancelled."""
     unit, service = runner.run.unit, runner.run.unit.triggered
+    action = runner.status.action
     names = {parse_event(text).zone for text in unit.all("OnCalendar")}
     zones = await in_userland(lambda: {name: timers.read_zone(name) for name in names})
     times, stamp = await _begin_timer(runner, cluster.state.view)
 
-    async def save(times: Times) -> Times:
-        await in_userland(partial(stamps.write_record, runner.name, times))
-        return times
+    save = partial(_save, runner)
+
+    def is_started_again() -> bool:
+        """The start of an active timer changes nothing, and the next node must know that."""
+        return runner.status.action == action and runner.status.serial != times.serial
 
     if not times.active and cluster.state.services.list_reports(cluster.state.view, service):
         # The service has run before its timer started.
         times = await save(replace(times, active=times.began, inactive=times.began))
     while True:
+        if is_started_again():
+            times = await save(replace(times, serial=runner.status.serial))
         if times.owed:
             stamp = times.elapsed
-            try:
-                await _start_once(cluster, service, times.owed)
-            except (OSError, SsiError) as error:
-                runner.log(str(error))
-            await in_userland(partial(stamps.write_stamp, runner.name, stamp))
+            await _elapse(runner, cluster, times)
             times = await save(replace(times, owed=0))
         if _runs(cluster, service):
             if times.active <= times.inactive:
                 times = await save(replace(times, active=time.time()))
             runner.update(due=None, elapsed=times.elapsed or stamp)
-            await cluster.changes.wait_for(lambda: not _runs(cluster, service))
+            await changes.wait_for(lambda: is_started_again() or not _runs(cluster, service))
+            continue
         if times.active > times.inactive:
             times = await save(replace(times, inactive=time.time()))
         due = timers.find_elapse(unit, times, stamp, zones)
         runner.update(due=due, elapsed=times.elapsed or stamp)
         if due is None or due > time.time():
             left_s = min(CLOCK_S, due - time.time()) if due else None
-            await cluster.changes.wait_within(left_s, lambda: _runs(cluster, service))
+            await changes.wait_within(left_s, lambda: is_started_again() or _runs(cluster, service))
             continue
         stamp = time.time()
         owed = cluster.state.services.serial + 1
@@ -115,10 +141,7 @@ async def follow_failures(runner: Runner, cluster: Cluster, changes: Changes) ->
         await changes.wait_for(lambda: runner.status.failures > runner.run.handled)
         failures = runner.status.failures
         for name in sorted({*runner.run.unit.names("OnFailure")} - {runner.name}):
-            try:
-                await give(cluster, Verb.START, [name], is_manual=False)
-            except (OSError, SsiError) as error:
-                runner.log(f"OnFailure={name}: {error}")
+            await _start(runner, cluster, name)
         runner.update(handled=failures)
         await asyncio.sleep(PAUSE_S)
 
