@@ -53,8 +53,9 @@ static void forget(struct call *call)
 	const uint64_t last = ghost_of(call->head.end), first = last - FRAME_GHOST;
 	const bool all = call->head.end == last;
 
-	answer(call, 0, NULL, 0);
+	call->end = NULL; /* as in set_ghost() */
 	close_ends(KIND_FILE, all ? first : call->head.end, call->head.end);
+	answer(call, 0, NULL, 0);
 	if (all)
 		attempt_all(KIND_FILE, first, last);
 }

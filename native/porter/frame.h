@@ -126,8 +126,13 @@ enum frame_operation {
 				 * `value` is 1 */
 	OPERATION_RESTORE = 33,	/* data: a snapshot (struct frame_kept). For System V IPC the result
 				 * is the key, and the answer's data lists the owners and processes
-				 * that have SEM_UNDO adjustments */
+				 * that have SEM_UNDO adjustments. value: enum restore_flags */
 	OPERATION_KEEP = 34,	/* data: a snapshot of an object of the calling node */
+};
+
+enum restore_flags {
+	RESTORE_NAMED = 1,	/* a POSIX queue keeps its name */
+	RESTORE_ANEW = 2,	/* a killed porter may have left the object, without its ends and answers */
 };
 
 enum frame_flags {

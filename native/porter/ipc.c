@@ -411,7 +411,7 @@ static int64_t make_object(uint64_t object, const struct about *about)
 	int64_t made = -EPERM;
 
 	if (!control_object(object, IPC_STAT, 0, &outcome))
-		return -EEXIST;
+		return -EALREADY;
 	if (!begin_filling(KIND_IPC, object, "") || !set_next(kind_of(object), id_of(object)))
 		return -errno;
 	if (become(&creator))
@@ -540,13 +540,14 @@ static struct outcome restore(const struct call *call, const struct frame_kept *
 	struct reader behind;
 	int64_t made;
 
-	(void)call;
 	if (!take_saved(from, &about, sizeof(about)) || kind > IPC_QUEUE ||
 	    (kind == IPC_SEMAPHORES && about.count > MOST_SEMAPHORES))
 		return (struct outcome){ .result = -EINVAL };
 	behind = *from;
+	if (call->head.value & RESTORE_ANEW)
+		discard(head->object, "");
 	made = make_object(head->object, &about);
-	if (made == -EEXIST)
+	if (made == -EALREADY)
 		from->at = from->end;
 	else if (made < 0)
 		return (struct outcome){ .result = made };

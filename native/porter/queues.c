@@ -507,10 +507,9 @@ static void discard(uint64_t object, const char *name)
 	(void)syscall(SYS_mq_unlink, name);
 }
 
-/* `value`: whether the queue keeps its name. */
 static struct outcome restore(const struct call *call, const struct frame_kept *head, struct reader *from)
 {
-	const bool is_named = call->head.value && head->name;
+	const bool is_named = (call->head.value & RESTORE_NAMED) && head->name;
 	char name[NAME_MAX + 2] = "";
 	struct outcome made = { 0 };
 	struct about about;
@@ -523,6 +522,8 @@ static struct outcome restore(const struct call *call, const struct frame_kept *
 	}
 	if (!is_named)
 		(void)snprintf(name, sizeof(name), "ssi-%016llx", (unsigned long long)head->object);
+	if (call->head.value & RESTORE_ANEW)
+		(void)syscall(SYS_mq_unlink, name);
 	made.result = make_queue(head->object, name, &about, from);
 	if (!made.result && !is_named) {
 		(void)syscall(SYS_mq_unlink, name);

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from ssi.common.errors import NodeLost, SsiError, TimedOut
 from ssi.node.cluster.cluster import Cluster
@@ -61,6 +61,10 @@ class Rpc:
         """Return whether `node` is a member that neither comes nor leaves."""
         return self._cluster.state.view.state_of(node) is NodeState.UP
 
+    def is_coming(self, node: int) -> bool:
+        """Return whether `node` is booting."""
+        return self._cluster.state.view.state_of(node) is NodeState.COMINGUP
+
     @property
     def is_leaving(self) -> bool:
         """Whether this node is leaving the cluster."""
@@ -99,10 +103,13 @@ class Rpc:
         except NodeLost:
             return default
 
-    async def insist(self, node: int, request: Request[A]) -> A:
+    async def insist(
+        self, node: int, request: Request[A], *, as_long_as: Callable[[], bool] = lambda: False
+    ) -> A:
         """Return the answer as `ask` does, but log each error of a living node, and ask again.
 
-        For a caller that has no user to whom it could pass an error. Raises the last error.
+        For a caller that has no user to whom it could pass an error. Raises the last error after a
+        few attempts, unless `as_long_as()` holds.
         """
         pauses_s = list(AFTER_ERRORS_S)
         while True:
@@ -111,11 +118,11 @@ class Rpc:
             except NodeLost:
                 raise
             except SsiError as error:
-                if not pauses_s:
+                if not pauses_s and not as_long_as():
                     logger.exception("node%d, %s: giving up", node, request.KIND)
                     raise
                 logger.warning("node%d, %s: %s; asking again", node, request.KIND, error)
-            await asyncio.sleep(pauses_s.pop(0))
+            await asyncio.sleep(pauses_s.pop(0) if pauses_s else AFTER_ERRORS_S[-1])
 
     async def tell(self, node: int, request: Request[None]) -> None:
         """Wait until `node` has answered, or is dead."""

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
+import errno
 import functools
 import itertools
 import logging
+import os
 from typing import Annotated, TypeVar, cast
 
 from ssi.common import wire
-from ssi.common.errors import SsiError
+from ssi.common.errors import NodeLost, SsiError
 from ssi.node.base import faults
 from ssi.node.cluster.cluster import Cluster
 from ssi.node.cluster.ics.ics import Ics, Request
@@ -27,6 +30,7 @@ from ssi.node.porter.snapshots import Snapshot, Snapshots
 
 logger = logging.getLogger(__name__)
 
+_ANEW = 2  # RESTORE_ANEW of native/porter/frame.h
 MAX_LISTED = 500
 """The number of objects that fit in an answer."""
 
@@ -126,18 +130,20 @@ class Heirs:
         """Return the latest snapshot on any node of each object of dead nodes, newest first."""
         copies: dict[int, set[tuple[int, int]]] = {}
         for node, home in itertools.product([*self._rpc.others, self._rpc.node], dead):
-            with contextlib.suppress(SsiError):
+            with contextlib.suppress(NodeLost):
                 for number, version in await self._list(node, home):
                     copies.setdefault(number, set()).add((version, node))
         found = [await self._fetch_latest(number, some) for number, some in copies.items()]
         return sorted((one for one in found if one), key=lambda one: one.version, reverse=True)
 
     async def _list(self, node: int, dead: Home) -> list[tuple[int, int]]:
-        """Return the objects and versions of a node's snapshots; raises SsiError."""
+        """Return the objects and versions of a node's snapshots; raises NodeLost."""
         listed: list[tuple[int, int]] = []
         while True:
             after = listed[-1][0] if listed else 0
-            found = await self._rpc.insist(node, self._list_request(dead, after))
+            # Without this node's list, an older snapshot would pass for the latest.
+            request = self._list_request(dead, after)
+            found = await self._rpc.insist(node, request, as_long_as=lambda: True)
             listed += found
             if len(found) < MAX_LISTED:
                 return listed
@@ -172,9 +178,12 @@ class Heirs:
         faults.hit("heir-restoring")
         made = await self._porter.do_own(restore)
         if made is LOST:  # only once more: the snapshot may be what ends the porter
-            made = await self._porter.do_own(restore)
+            made = await self._porter.do_own(dataclasses.replace(restore, value=value | _ANEW))
         if made.result < 0:
-            logger.info("%s %x was not recreated: error %d", self._name, one.object, -made.result)
+            # A queue without a name ends with its last user.
+            level = logging.INFO if made.result == -errno.ENOENT else logging.ERROR
+            reason = os.strerror(-made.result)
+            logger.log(level, "%s %x was not recreated: %s", self._name, one.object, reason)
             return None
         store = Frame(Type.CALL, self._kind, Operation.KEEP, Flag.FORGOTTEN, data=made.snapshot)
         owners = [self._porter.owner(node) for node in self._rpc.others]

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import logging
 from collections.abc import Awaitable, Callable
@@ -11,7 +12,7 @@ from typing import Concatenate
 
 from ssi.common import wire
 from ssi.common.changes import Changes
-from ssi.common.errors import NodeLost, SsiError
+from ssi.common.errors import SsiError
 from ssi.node.base.smallfiles import PARTIAL, forget_file, read_line, write_line
 from ssi.node.base.tasks import Tasks
 from ssi.node.cluster.cluster import Cluster
@@ -91,13 +92,12 @@ class Driver(Table[R]):
 
     async def _send(self, record: R, send: Send, event: Callable[[R, Send, object], R]) -> None:
         answer = None
-        while send.node:
-            try:
-                answer = await self._rpc.insist(send.node, send.request)
-            except SsiError as error:
-                if not isinstance(error, NodeLost) and not record.is_gone:
-                    continue  # a signal or an exit status must not be dropped
-            break
+        if send.node:
+            # A signal or an exit status must not be dropped. SIGKILL waits for no earlier request.
+            with contextlib.suppress(SsiError):
+                answer = await self._rpc.insist(
+                    send.node, send.request, as_long_as=lambda: not record.is_gone
+                )
         self.apply(record, event, send, answer)
 
     async def wait_for(self, true: Callable[[], bool], *, timeout_s: float | None = None) -> bool:

@@ -8,7 +8,9 @@ import pytest
 
 from ssi.common.errors import SsiError
 from ssi.node.cluster import rpc
+from ssi.node.cluster.state.objects import Home
 from ssi.node.objects.ipc.undoers import HasEnded, Undoers
+from ssi.node.porter.heirs import Heirs, ListSnapshots
 from ssi.node.process.driver import Driver
 
 
@@ -39,7 +41,7 @@ def test_only_a_death_undoes_a_semaphore(connect, caplog, alive, has_ended):
     assert ("too many open files" in caplog.text) != has_ended
 
 
-def test_a_refused_request_of_the_process_table_is_sent_again(connect):
+def test_a_refused_request_of_the_process_table_is_sent_again(connect, caplog):
     answers = []
     driver = SimpleNamespace(
         _rpc=connect(*[SsiError("no memory")] * 10, "taken"),
@@ -48,3 +50,10 @@ def test_a_refused_request_of_the_process_table_is_sent_again(connect):
     send = SimpleNamespace(node=2, request=HasEnded(100))
     asyncio.run(Driver._send(driver, SimpleNamespace(is_gone=False), send, None))
     assert answers == ["taken"]
+    assert "giving up" not in caplog.text
+
+
+def test_an_heir_waits_for_the_list_of_a_living_node(connect):
+    asks = connect(*[SsiError("no memory")] * 10, [(7, 3)])
+    heirs = SimpleNamespace(_rpc=asks, _list_request=ListSnapshots)
+    assert asyncio.run(Heirs._list(heirs, 2, Home(3, "dead"))) == [(7, 3)]

@@ -46,7 +46,7 @@ class Nodes:
         """Have a node die before this request."""
         self._lost[node] = f"queue-{before}"
 
-    async def _ask(self, node: int, request: Request[Any]) -> Any:
+    async def _ask(self, node: int, request: Request[Any], **_) -> Any:
         if self._lost.get(node) == request.KIND:
             raise NodeLost("it died")
         assert request.KIND.startswith("queue-")
