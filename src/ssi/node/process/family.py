@@ -40,8 +40,6 @@ from ssi.node.process.stops import Stops, read_stops, restore_stops
 from ssi.node.process.waking import is_stranger
 from ssi.node.userland.launcher import wait_freed
 
-REMEMBERED = 1000
-
 
 class Child(Record):
     """A child of a process, with the attributes that its placeholder needs."""
@@ -66,8 +64,6 @@ class Family:
         self._ghosts.on_orphan = lambda ghost: self._tasks.spawn(self._end_orphan(ghost))
         self._settled: dict[int, asyncio.Event] = {}
         """An event for each arriving parent; its placeholders keep their state until the event."""
-        self._held_ends: dict[int, int] = {}
-        """The wait statuses of held ghosts, for parents that move before they collect a child."""
         self._tasks = Tasks()
         ics.serve(
             messages.ParentMoves.answered_by(self._answer_moved),
@@ -124,7 +120,8 @@ class Family:
             self._retire(ghost)
 
     def _retire(self, ghost: Ghost) -> None:
-        if not ghost.start_time and is_stranger(ghost.pid):
+        body = self.locator.bodies.find(ghost.pid)
+        if not ghost.start_time and ((body and body.runs) or is_stranger(ghost.pid)):
             # CRIU has not made the placeholder, and the child's stand-in or body has come instead.
             self._ghosts.apply(ghost, life.on_forget)
             return
@@ -227,13 +224,15 @@ class Family:
         pid, node = request.pid, request.node
         if ghost := self._ghosts.find(pid):
             self._ghosts.apply(ghost, life.on_parent_move, node)
-        for child in self._held_ends.keys() & request.children:
-            if not Path(f"/proc/{child}").exists():  # or a later process has the PID
-                change = messages.ChildChanged(pid, child, self._held_ends[child])
+        for child in request.children:
+            status = self._ghosts.held_ends.get(child)
+            # A later process may have the PID.
+            if status is not None and not Path(f"/proc/{child}").exists():
+                change = messages.ChildChanged(pid, child, status)
                 self._tasks.spawn(self.rpc.tell(node, change))
 
     async def _answer_reaped(self, request: messages.ChildReaped, call: Call) -> None:
-        self._held_ends.pop(request.pid, None)
+        self._ghosts.held_ends.forget(request.pid)
         if ghost := self._ghost_of(request.parent, call):
             self._ghosts.apply(ghost, life.on_reap, request.pid)
             await self._ghosts.settle(ghost)
@@ -252,9 +251,7 @@ class Family:
     async def report_held(self, pid: int, status: int) -> None:
         """Report the change of a held ghost to all nodes: one may have a placeholder for it."""
         if is_final(status):
-            self._held_ends[pid] = status
-        while len(self._held_ends) > REMEMBERED:
-            del self._held_ends[next(iter(self._held_ends))]
+            self._ghosts.held_ends.put(pid, status)
         request = messages.HeldChanged(pid, status)
         await asyncio.gather(*(self.rpc.tell(one, request) for one in self.rpc.others))
 

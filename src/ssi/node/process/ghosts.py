@@ -32,7 +32,6 @@ from ssi.node.process.jobcontrol import parent_of
 from ssi.node.process.lifecycle import ghost as life
 from ssi.node.process.lifecycle.effects import Do, Effect, Poll, Send, Share, Tell
 from ssi.node.process.lifecycle.ghost import BACK_S, Ghost, Phase, Sight
-from ssi.node.process.losses import Losses
 from ssi.node.process.orders import (
     ANSWERED,
     CONTINUED,
@@ -43,6 +42,7 @@ from ssi.node.process.orders import (
     parse_report,
     parse_signal,
 )
+from ssi.node.process.recent import Recent
 from ssi.node.process.stops import read_stops
 from ssi.node.process.waking import is_stopped, look, wake
 from ssi.node.userland import local
@@ -63,7 +63,10 @@ class Ghosts(Driver[Ghost]):
         self._calls: dict[int, tuple[str, bytes]] = {}
         """The ghost's ID and the order, for each order whose result a body waits for."""
         self._results: dict[int, tuple[int, bytes]] = {}
-        self.lost = Losses(self._directory.with_name("lost-bodies"))
+        self.lost = Recent(self._directory.with_name("lost-bodies"))
+        """The start times of the ghosts whose bodies have died with their nodes."""
+        self.held_ends = Recent(self._directory.with_name("held-ends"))
+        """The wait statuses of held ghosts, for parents that move before they collect a child."""
         self.listing: set[int] = set()
         """The nodes whose bodies are getting held ghosts. A report must not come before these."""
         self.on_orphan: Callable[[Ghost], object] = lambda _: None
@@ -103,7 +106,7 @@ class Ghosts(Driver[Ghost]):
             case Share(pid=int(pid)):
                 self._porter.share_ghost(ghost.id, pid)
             case Do.EXPLAIN if output:
-                self.lost.add(ghost.pid, ghost.start_time)
+                self.lost.put(ghost.pid, ghost.start_time)
                 output.warn(f"onnode: node{ghost.node} was lost\r\n")
             case Do.WAKE | Do.RESUME:
                 wake(ghost.pid, quietly=effect is Do.WAKE)

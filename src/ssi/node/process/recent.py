@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The last ghosts whose bodies have died with their nodes. The list outlives ssid."""
+"""A number for each of the last processes that have ended in some way. The table outlives ssid."""
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from ssi.node.base.smallfiles import replace_file
@@ -10,18 +11,29 @@ from ssi.node.base.smallfiles import replace_file
 MOST = 1000
 
 
-class Losses:
-    """The PIDs and start times of these ghosts, in a file."""
+class Recent:
+    """The numbers by PID, in a file."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._names = path.read_text().split() if path.exists() else []
+        self._numbers: dict[int, int] = dict(json.loads(path.read_text())) if path.exists() else {}
 
-    def add(self, pid: int, start_time: int) -> None:
-        """Note a ghost."""
-        self._names = [*self._names[-MOST:], f"{pid}.{start_time}"]
-        replace_file(self._path, " ".join(self._names).encode())
+    def get(self, pid: int) -> int | None:
+        """Return a process's number."""
+        return self._numbers.get(pid)
 
-    def has(self, pid: int, start_time: int) -> bool:
-        """Return whether the process was such a ghost."""
-        return f"{pid}.{start_time}" in self._names
+    def put(self, pid: int, number: int) -> None:
+        """Note a process, and forget the oldest if there are too many."""
+        self._numbers.pop(pid, None)
+        self._numbers[pid] = number
+        if len(self._numbers) > MOST:
+            del self._numbers[next(iter(self._numbers))]
+        self._save()
+
+    def forget(self, pid: int) -> None:
+        """Forget a process."""
+        if self._numbers.pop(pid, None) is not None:
+            self._save()
+
+    def _save(self) -> None:
+        replace_file(self._path, json.dumps([*self._numbers.items()]).encode())

@@ -177,7 +177,7 @@ class Supervisor:
                 return await self.rpc.ask(process.node, WaitMain(process), timeout_s=FOREVER_S)
             return End(is_lost=True)
         code = await self._wait_here(process)
-        return End(code, self._locator.ghosts.lost.has(process.pid, process.start_time))
+        return End(code, self._locator.ghosts.lost.get(process.pid) == process.start_time)
 
     async def _answer_wait(self, request: WaitMain, _: Call) -> End:
         return await self.wait(request.process)

@@ -1,22 +1,21 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
-"""The list of ghosts whose bodies have died with their nodes."""
+"""What ssid remembers of the last processes."""
 
-from ssi.node.process import losses
-from ssi.node.process.losses import Losses
-
-
-def test_the_list_outlives_ssid(tmp_path):
-    for pid in 7, 8:
-        Losses(tmp_path / "lost").add(pid, 100)
-    found = Losses(tmp_path / "lost")
-    assert [pid for pid in range(10) if found.has(pid, 100)] == [7, 8]
-    assert not found.has(7, 101), "a later process with the same PID"
+from ssi.node.process import recent
+from ssi.node.process.recent import Recent
 
 
-def test_the_oldest_are_forgotten(tmp_path, monkeypatch):
-    monkeypatch.setattr(losses, "MOST", 3)
-    for pid in range(1, 10):
-        Losses(tmp_path / "lost").add(pid, 100)
-    found = Losses(tmp_path / "lost")
-    assert all(found.has(pid, 100) for pid in (7, 8, 9))
-    assert not found.has(1, 100)
+def test_the_next_ssid_knows_the_same(tmp_path):
+    first = Recent(tmp_path / "ends")
+    first.put(40000, 0)
+    first.put(40001, 0)
+    first.forget(40001)
+    assert [Recent(tmp_path / "ends").get(pid) for pid in (40000, 40001)] == [0, None]
+
+
+def test_the_oldest_process_is_forgotten(tmp_path, monkeypatch):
+    monkeypatch.setattr(recent, "MOST", 2)
+    ends = Recent(tmp_path / "ends")
+    for number, pid in enumerate([1, 2, 1, 3]):
+        ends.put(pid, number)
+    assert [ends.get(pid) for pid in (1, 2, 3)] == [2, None, 3]

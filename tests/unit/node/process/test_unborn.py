@@ -1,17 +1,23 @@
 # SPDX-License-Identifier: GPL-2.0-or-later
 """A failed arrival leaves a process alone that has got the PID of an unborn placeholder."""
 
-import os
+import subprocess
 from types import SimpleNamespace
+
+import pytest
 
 from ssi.node.process.family import Family
 from ssi.node.process.lifecycle.ghost import Ghost, Kind, Phase
 from ssi.node.process.lifecycle.users import Users
 
 
-def test_the_record_goes_and_the_process_stays():
+@pytest.mark.parametrize(("name", "body"), [("cat", None), ("onnode", SimpleNamespace(runs=True))])
+def test_the_record_goes_and_the_process_stays(tmp_path, name, body):
+    (tmp_path / name).symlink_to("/bin/cat")
+    locator = SimpleNamespace(bodies=SimpleNamespace(find=lambda _: body))
     phases = []
     ghosts = SimpleNamespace(apply=lambda one, event, **how: phases.append(event(one, **how).phase))
-    unborn = Ghost("a", os.getpid(), 2, 0, kind=Kind.PLACEHOLDER, users=Users(ended=True))
-    Family._retire(SimpleNamespace(_ghosts=ghosts), unborn)
+    with subprocess.Popen([tmp_path / name], stdin=subprocess.PIPE) as process:
+        unborn = Ghost("a", process.pid, 2, 0, kind=Kind.PLACEHOLDER, users=Users(ended=True))
+        Family._retire(SimpleNamespace(_ghosts=ghosts, locator=locator), unborn)
     assert phases == [Phase.GONE]

@@ -245,6 +245,7 @@ class Departures:
         if lasting:
             raise CannotMove("; ".join(found), number=errno.EBUSY)
         self._handover.check_parent(departure)
+        self._handover.check_home(departure)
         if departure.goes_home and read_status(departure.pid).get("NoNewPrivs") == ["1"]:
             # The ghost becomes the process through a set-user-ID root program.
             raise CannotMove("the process may get no new privileges, and so cannot come home")

@@ -236,6 +236,12 @@ class Handover:
             reason = "its home is down, and so the process can only follow its parent"
             raise CannotMove(reason, number=errno.EHOSTDOWN)
 
+    def check_home(self, departure: Departure) -> None:
+        """Raise CannotMove if a booting home, which asks each node once, could miss its process."""
+        body, home, rpc = departure.body, origin_of(departure.pid), self._rpc
+        if body and not body.home and rpc.is_coming(home) and not rpc.is_leaving:
+            raise CannotMove(f"its home, node{home}, is booting; try again", number=errno.EAGAIN)
+
     async def _hold(self, departure: Departure) -> None:
         if body := departure.body:
             await departure.dump.hold()
