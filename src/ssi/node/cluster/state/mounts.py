@@ -48,7 +48,7 @@ class Disk(Record):
     holder: Natural = 0
     boot: str = ""
     is_tried: bool = False
-    """Whether the holder has mounted the disk."""
+    """Whether the holder has mounted the disk, or its `mount` hangs."""
     failed: Mapping[NodeNumber, str] = dataclasses.field(default_factory=dict)
     """The boots that could not mount the disk, since the last `mount` of it."""
 

@@ -249,8 +249,10 @@ class ClusterAddress:
     async def _share_ports(self) -> None:
         """Report this node's servers, and wait until all nodes know them."""
         if news := self._find_news():
-            with contextlib.suppress(TimedOut):
+            try:
                 await self._cluster.commit(news, timeout_s=REPORT_S)
+            except TimedOut as error:
+                logger.warning("a new server may refuse clients for now: %s", error)
         else:
             await wait_at_most(REPORT_S, self._cluster.wait_shared())
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections.abc import Iterable, Mapping, Sequence
@@ -71,10 +72,9 @@ class Endings:
                 if state_of(pid) != "Z" and not _is_helper(pid):
                     ended.append(Ended(self._rpc.node, pid, make_printable(name), reason))
                     logger.warning("%s", ended[-1])
-        for first in range(0, len(ended), AT_ONCE):
-            request = Ending(ended[first : first + AT_ONCE])
-            if not await wait_at_most(TELL_S, self._rpc.ask_all(self._rpc.others, request)):
-                return
+        parts = (Ending(ended[at : at + AT_ONCE]) for at in range(0, len(ended), AT_ONCE))
+        sent = asyncio.gather(*(self._rpc.ask_all(self._rpc.others, part) for part in parts))
+        await wait_at_most(TELL_S, sent)
 
     async def _answer_ending(self, request: Ending, call: Call) -> None:
         self._known.setdefault(call.node, {}).update((one.pid, one) for one in request.processes)

@@ -251,7 +251,8 @@ class MountCommands:
                 elif disk := mounts.find_disk(point):
                     await self._umount_disk(disk, flags)
                 else:
-                    await self._local.run("umount", *flags, point)
+                    own = (f"--{one}" for one in ("read-only", "detach-loop") if one in words.flags)
+                    await self._local.run("umount", *flags, *own, point)
         return Outcome()
 
     async def _find_target(self, operand: str, cwd: str) -> str:
