@@ -89,6 +89,28 @@ def test_onnode_refuses_what_cannot_go_along(trio, before, reason):
     assert (result.status, reason in result.err) == (126, True), result
 
 
+CONFINES = """\
+import ctypes, os, struct, sys
+if sys.argv[1] == "chroot":
+    os.chroot("/tmp/jail")
+    os.chdir("/")
+else:
+    allow_all = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0x7FFF0000))
+    assert not ctypes.CDLL(None).prctl(22, 2, struct.pack("HP", 1, ctypes.addressof(allow_all)))
+os.execvp("onnode", ["onnode", "2", "true"])
+"""
+
+
+@pytest.mark.parametrize("way", ["chroot", "seccomp"])
+def test_onnode_does_not_free_a_confined_caller(trio, way):
+    trio.run(1, "/usr/bin/mount", "--mkdir", "--rbind", "--make-rslave", "/", "/tmp/jail")
+    try:
+        result = trio.try_run(1, "python3", "-c", CONFINES, way)
+    finally:
+        trio.run(1, "/usr/bin/umount", "--lazy", "/tmp/jail")
+    assert (result.status, way in result.err) == (126, True), result
+
+
 JOB = """\
 import os, signal, subprocess, sys
 ASK = "import os; print(os.getppid(), os.getsid(0), os.getpgrp(), flush=True); input()"
@@ -137,6 +159,12 @@ print(len(cpus) // mask[0].bit_count(), os.sched_getaffinity(0) == {max(cpus)})
     assert trio.run(1, "bash-ll", "-c", 'python3 -c "$0"', script) == "3 True\n"
 
 
+def test_other_pools_count_all_cpus(trio):
+    script = 'nproc; echo $PYTEST_XDIST_AUTO_NUM_WORKERS; python3 -c "$0"'
+    asks = "import os; print(os.cpu_count(), os.sysconf('SC_NPROCESSORS_ONLN'))"
+    assert trio.run(1, "bash-ll", "-c", script, asks).split() == ["3"] * 4
+
+
 def test_a_stopped_process_reads_nothing_on_its_way(trio):
     script = """
         exec 3<> <(:); head -n1 <&3 & pid=$!
@@ -166,6 +194,21 @@ def test_a_terminals_read_times_out(trio, settings):
     script = f"stty -icanon {settings}; timeout --foreground 20 onnode 2 cat; echo $?"
     words = "import pty, sys; pty.spawn(sys.argv[1:])", "sh", "-c", script
     assert trio.run(1, "python3", "-c", *words).split() == ["0"]
+
+
+def test_a_terminals_read_waits_for_its_least_number_of_bytes(trio):
+    script = """\
+import os, subprocess, time
+master, slave = os.openpty()
+script = "stty -icanon min 3 time 50; onnode 2 sh -c 'echo; dd count=1'"
+child = subprocess.Popen(["sh", "-c", script], stdin=slave, stdout=-1)
+child.stdout.readline()
+for _ in range(3):
+    time.sleep(0.4)
+    os.write(master, b"x")
+print(child.stdout.read())
+"""
+    assert trio.python(1, script) == "b'xxx'\n"
 
 
 def test_priorities_of_a_group_and_a_user_cover_all_nodes(trio):
